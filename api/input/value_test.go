@@ -14,6 +14,7 @@ import (
 )
 
 // checkParser checks the value of each valid text, and the kind of error of each invalid one.
+// ErrAmbiguous is for a single separator that could group thousands or start a fraction.
 func checkParser[T comparable](t *testing.T, parse func(string) (T, error), valid map[string]T, invalid map[error][]string) {
 	t.Helper()
 	for text, want := range valid {

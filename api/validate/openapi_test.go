@@ -27,7 +27,7 @@ const (
 	claimService = "/warifu.v1.ClaimService/"
 )
 
-// validator checks requests and responses against the description.
+// validator checks requests and responses against the API's description, the OpenAPI document.
 type validator struct{ spec *openapi3.T }
 
 // loadValidator reads the description and closes every object. Clients must tolerate an
@@ -119,6 +119,7 @@ func TestRealRequestsAndResponsesMatchTheDocument(t *testing.T) {
 	v := loadValidator(t)
 	s := startDevServer(t)
 	const attempt = `"consumer":"demo","eventId":"e-1","attemptId":"d30d9153-e20b-4416-9b17-a6c7a32733d1"`
+	// An event's life cycle. The attempt IDs that end in 33d2 and 33d3 belong to other attempts.
 	granted := s.callAndValidate(t, v, claimService+"Claim", `{`+attempt+`,"lease":"300s","eventTime":"`+time.Now().UTC().Format(time.RFC3339)+`","digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
 	fence := granted["grant"].(map[string]any)["fence"].(string)
 	s.callAndValidate(t, v, claimService+"Claim", `{`+strings.Replace(attempt, "33d1", "33d2", 1)+`,"digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
@@ -128,10 +129,12 @@ func TestRealRequestsAndResponsesMatchTheDocument(t *testing.T) {
 	s.callAndValidate(t, v, claimService+"Release", `{`+attempt+`,"fence":"`+fence+`"}`, 200)
 	s.callAndValidate(t, v, claimService+"Lookup", `{"consumer":"demo","eventId":"e-1"}`, 200)
 	s.callAndValidate(t, v, claimService+"GetPolicy", `{"consumer":"demo"}`, 200)
+	// One call of each of several other services.
 	s.callAndValidate(t, v, "/warifu.v1.ClaimAdminService/ListClaims", `{}`, 200)
 	s.callAndValidate(t, v, "/warifu.v1.TenantAdminService/ListConsumers", `{}`, 200)
 	s.callAndValidate(t, v, "/warifu.v1.OverviewService/GetOverview", `{}`, 200)
 	s.callAndValidate(t, v, "/warifu.v1.PlanService/PlanSize", `{"eventsPerSecond":100,"retention":"86400s","recordBytes":300}`, 200)
+	// Error responses must match the document too.
 	s.callAndValidate(t, v, claimService+"Claim", `{"consumer":"?","eventId":"x"}`, 400)
 	s.callAndValidate(t, v, "/warifu.v1.PlatformAdminService/ListTenants", `{}`, 403)
 	s.key = "wf_live_wrong"

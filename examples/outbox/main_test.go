@@ -17,6 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The example is a shop that publishes each order through an outbox, and a stock service that applies
+// it through an inbox. With -step, it prints each step and waits for a line of input.
+
 // asProgram is the variable that makes this test binary the program itself.
 const asProgram = "WARIFU_OUTBOX_EXAMPLE"
 
@@ -110,7 +113,7 @@ func finishAndCheck(t *testing.T, dir string) {
 	}
 	t.Logf("%s", out)
 	var want []string
-	left := 100
+	left := 100 // the initial stock; order n takes n items
 	for n := 1; n <= orders; n++ {
 		want = append(want, fmt.Sprintf("order-%d ada", n))
 		left -= n
@@ -121,7 +124,7 @@ func finishAndCheck(t *testing.T, dir string) {
 		want        []string
 	}{
 		{shop, "SELECT 'order-' || n || ' ' || customer FROM orders ORDER BY n", want},
-		{shop, "SELECT id || ' ' || order_key FROM warifu_outbox WHERE state = 1 ORDER BY seq", want},
+		{shop, "SELECT id || ' ' || order_key FROM warifu_outbox WHERE state = 1 ORDER BY seq", want}, // state 1 is "sent"
 		{stock, "SELECT event || ' ' || customer FROM taken ORDER BY n", want},
 		{stock, "SELECT quantity FROM stock", []string{fmt.Sprint(left)}},
 		{stock, "SELECT count(*) FROM warifu_inbox", []string{fmt.Sprint(orders)}},

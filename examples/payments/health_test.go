@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+// The watchdog cancels a handler's context after handlerTimeout. If the handler still has not returned
+// stallTimeout later, the health endpoint fails until it does.
 func TestHungHandlerIsCanceledAndThenFailsTheHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

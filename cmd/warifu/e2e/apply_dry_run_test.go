@@ -24,6 +24,8 @@ func TestApplyRefusesBeforeItChangesAnything(t *testing.T) {
 	t.Parallel()
 	fixture := newApplyFixture(t)
 	before := fixture.warifu("export").Stdout
+	// Each row has invalid settings for a second tenant, so even the valid first tenant must not be created.
+	// A consumer can have 16 aliases and a tenant 1,000 keys. The two policies in the third row conflict.
 	for settings, want := range map[string]struct {
 		code       int
 		failedStep string
@@ -54,8 +56,9 @@ func TestApplyRefusesBeforeItChangesAnything(t *testing.T) {
 func TestApplyAcceptsAChangeThatNeedsAnEarlierOne(t *testing.T) {
 	t.Parallel()
 	s := newApplyFixture(t)
+	// The 3 changes create the tenant, the consumer and its alias (a second name).
 	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: [moved]}]}]").Want(t, exit.OK, "applied 3 changes", "")
-	// Consumer b can take the alias only after the same run has removed it from a.
+	// Consumer b can take the alias only after the same run has removed it from a. With creating b, that is 3 changes.
 	s.apply("tenants: [{name: new, consumers: [{name: a, aliases: []}, {name: b, aliases: [moved]}]}]", "--prune", "--yes").
 		Want(t, exit.OK, "applied 3 changes", "")
 }
@@ -64,10 +67,12 @@ func TestApplyWaitsForTheTenantsRateLimit(t *testing.T) {
 	t.Parallel()
 	s := newApplyFixture(t)
 	s.applyAndSaveKeys("tenants: [{name: slow, quotas: {requests_per_second: 5}, keys: [{name: boss, scopes: ['admin:tenant']}]}]")
+	// The 20 changes, sent with the tenant's own key, exceed its 5 requests a second.
 	s.apply("consumers: "+numberedItems(20, "{name: c%d}"), "--api-key-file", s.created["boss"].File).Want(t, exit.OK, "applied 20 changes", "")
 }
 
 func TestApplyChecksAFileAboveTheUsualRequestLimit(t *testing.T) {
+	// The file has about 2 MB. It creates 1 tenant and 2,000 consumers.
 	t.Parallel()
 	consumers := numberedItems(2000, "{name: c%d, note: "+strings.Repeat("x", 1000)+"}")
 	newApplyFixture(t).apply("tenants: [{name: new, consumers: "+consumers+"}]", "--dry-run").Want(t, exit.OK, "would apply 2001 changes", "")

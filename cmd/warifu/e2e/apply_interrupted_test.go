@@ -37,6 +37,8 @@ func withholdResponse(t *testing.T, server, method string) (proxyURL string, wit
 	return front.URL, held.Load
 }
 
+// Before `warifu apply` creates a secret, it writes a ".pending" marker file to the --keys directory.
+// Later runs name a marker that is left in a warning.
 func TestApplyReportsASecretThatAKilledRunDidNotSave(t *testing.T) {
 	t.Parallel()
 	for method, c := range map[string]struct{ declared, removed, warning string }{
@@ -50,6 +52,7 @@ func TestApplyReportsASecretThatAKilledRunDidNotSave(t *testing.T) {
 			s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
 			file, keys := "tenants: [{name: shop, "+c.declared+"}]", s.path("keys")
 
+			// The run is killed after the server has created the secret, and before the response arrives.
 			proxy, withheld := withholdResponse(t, server.url, method)
 			killed := s.start("apply", "-f", s.write("first.yaml", file), "--reason", "r", "--keys", keys, "--url", proxy)
 			killed.MustAwait(t, "to create the secret", withheld)
@@ -58,6 +61,7 @@ func TestApplyReportsASecretThatAKilledRunDidNotSave(t *testing.T) {
 			s.apply(file, "--keys", keys, "--dry-run").Want(t, exit.OK, "no change", c.warning)
 			s.apply(file, "--keys", keys).Want(t, exit.OK, "no change", c.warning)
 
+			// Removing the key or webhook and declaring it again saves a new secret, which ends the warning.
 			s.apply("tenants: [{name: shop, "+c.removed+"}]", "--prune", "--yes").Want(t, exit.OK, "applied 1 change", "")
 			for _, want := range []string{"applied 1 change", "no change"} {
 				got := s.apply(file, "--keys", keys)

@@ -67,6 +67,7 @@ func TestApplyCreatesADeclaredKeyOnceAndAcceptsItsRotation(t *testing.T) {
 	s.warifu("keys", "rotate", first.KeyID, "--tenant", "shop", "--reason", "r").Want(t, exit.OK, "", "")
 	s.apply(clitest.KeyedTenant, "--prune").Want(t, exit.OK, "no change", "")
 	s.apply("tenants: [{name: shop}]", "--prune").Want(t, exit.OK, "no change", "") // an absent list prunes nothing
+	// A changed declaration creates a key. --prune also revokes the old one if it outlives the declared expiry.
 	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "3000", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key shop/lead")
 	s.apply(strings.Replace(clitest.KeyedTenant, "2999", "2998", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 2 changes", "- key shop/lead")
 	s.apply(strings.Replace(clitest.KeyedTenant, "read, claim, read", "claim", 1), "--dry-run").Want(t, exit.OK, "would apply 1 change", "scopes: - -> claim")
@@ -88,6 +89,7 @@ func TestApplyRevokesStaleKeysOnlyWithAConfirmedPrune(t *testing.T) {
 		t.Error("after pruning, want the old key rejected and the new key accepted")
 	}
 	s.apply("keys: []", "--prune", "--yes").Want(t, exit.Usage, "", "tenant") // platform keys cannot be pruned
+	// With lead's own key, an empty list revokes only workers. That holds when the key comes from a pipe, too.
 	s.apply("keys: []", "--prune", "--yes", "--api-key-file", s.created["lead"].File).Want(t, exit.OK, "applied 1 change", "this command uses it")
 	s.sh("cat "+s.created["lead"].File+" | ./warifu apply -f declared.yaml --prune --yes --reason why --api-key-file /dev/stdin").
 		Want(t, exit.OK, "no change", "this command uses it")

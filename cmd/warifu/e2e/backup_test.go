@@ -29,6 +29,7 @@ func TestOfflineRestoreKeepsOldClaimsAndRejectsLostOnes(t *testing.T) {
 	data, backupDir := f.path("warifu-data"), f.path("kept")
 	f.warifu("backup", backupDir, "--data", data).Want(t, exit.NotFound, "", "no such file")
 	server := f.startDev()
+	// once prints its output only if the event is new. A duplicate replays the first output.
 	once := func(event, output string) clitest.Outcome {
 		return f.spawn("once", "--url", server.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", output)
 	}
@@ -52,7 +53,8 @@ func TestOfflineRestoreKeepsOldClaimsAndRejectsLostOnes(t *testing.T) {
 	restoreDevKeys(t, f, data)
 	server = f.startDev()
 	once("before", "again").Want(t, exit.OK, "first", "")
-	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED")
+	once("lost", "again").Want(t, exit.OnceLater, "", "RESTORED") // not run; retry later
+	// The restore mark records that the store lost data. While it is open, unknown events must wait.
 	var mark struct {
 		State, Reason, Actor, RestoredTo string
 	}
@@ -69,6 +71,7 @@ func TestOfflineRestoreKeepsOldClaimsAndRejectsLostOnes(t *testing.T) {
 	}
 }
 
+// A restore leaves a mark in the store, which records that data was lost.
 func TestRestoreMarkRecordsAClockBehindTheBackup(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
@@ -136,6 +139,7 @@ func TestOnlineBackupUnderLoadRestoresWithHigherFences(t *testing.T) {
 	operator := func(args ...string) clitest.Outcome {
 		return f.warifu(append(args, "--url", server.url, "--api-key-file", filepath.Join(data, "dev-platform.key"))...)
 	}
+	// once prints its output only if the event is new. A duplicate replays the first output.
 	once := func(event, output string) clitest.Outcome {
 		return f.spawn("once", "--url", server.url, "--api-key-file", f.path(teamKeyFile), "--consumer", "demo", "--event-id", event, "--", "echo", output)
 	}
@@ -168,6 +172,7 @@ func TestOnlineBackupUnderLoadRestoresWithHigherFences(t *testing.T) {
 			}
 		}
 	})
+	// Back up under load and verify the backup. The server keeps 7 backups by default.
 	operator("backups", "make").Want(t, exit.Usage, "", "--reason")
 	operator("backups", "make", "--reason", "r", "--dry-run").Want(t, exit.OK, "", "nothing was changed")
 	operator("backups", "make", "--reason", "before the upgrade").Want(t, exit.OK, "WHOLE", "")
@@ -187,6 +192,7 @@ func TestOnlineBackupUnderLoadRestoresWithHigherFences(t *testing.T) {
 	highest := fence("lost")
 	server.kill()
 
+	// Restore. Unknown events must wait until the operator accepts the loss.
 	loseStore(t, f, data)
 	f.warifu("restore", "from", backupDir, "--data", data, "--reason", "the disk failed").Want(t, exit.OK, "restored into", "")
 	restoreDevKeys(t, f, data)

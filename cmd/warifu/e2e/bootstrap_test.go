@@ -12,7 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
-// bootstrap runs `warifu keys bootstrap` and returns the new key.
+// bootstrap runs `warifu keys bootstrap`, which writes a platform admin key directly to a store, and
+// returns the new key.
 func (f *workDir) bootstrap(args ...string) clitest.BootstrapKey {
 	f.t.Helper()
 	got := f.warifu(append([]string{"keys", "bootstrap", "-o", "json"}, args...)...)
@@ -76,6 +77,7 @@ func TestBootstrapCreatesOneKeyInAMigratedDatabase(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close() //nolint:errcheck // it was only read
+	// The store must hold exactly 1 key, this one, audited with the default reason.
 	clitest.WantBootstrapped(t, store.Registry(), 1, key, "first platform admin key")
 }
 

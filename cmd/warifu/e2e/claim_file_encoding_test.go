@@ -21,12 +21,14 @@ func TestClaimFileInShiftJISNeedsTheEncodingFlag(t *testing.T) {
 	for i := range 7 {
 		server.call("Claim", map[string]any{"consumer": "pay", "eventId": fmt.Sprint("order-", i), "attemptId": attemptID(1), "lease": "1s"})
 	}
-	// Under HOLD, the claims are in doubt once their leases expire. The export has a header and 7 rows.
+	// Under HOLD, a claim whose lease expires is in doubt: it waits for an operator. The export has a
+	// header and 7 such claims.
 	var lines []string
 	poll.Eventually(t, "the leases to expire", func() bool {
 		lines = strings.Split(strings.TrimSpace(strings.TrimPrefix(f.warifu("claims", "export").Stdout, "\ufeff")), "\n")
 		return len(lines) == 8
 	})
+	// Fill in the last row's result, as a spreadsheet that saves Shift JIS would.
 	cells := strings.Split(lines[7], ",")
 	cells[slices.Index(strings.Split(lines[0], ","), "result")] = refundedInShiftJIS
 	lines[7] = strings.Join(cells, ",")

@@ -24,6 +24,7 @@ func TestErasedEventIsGrantedAgainOnlyAfterConfirmation(t *testing.T) {
 			t.Fatalf("claim = %+v, want %s", a, decision)
 		}
 	}
+	// A dry run, a missing confirmation, a wrong fencing token and another event all leave the record.
 	erase(0, "runs again", "e", "--dry-run")
 	erase(exit.Declined, "runs again", "e")
 	erase(exit.Conflict, "", "e", "--yes", "--expected-fence", "1")

@@ -61,6 +61,8 @@ func TestClaimsExplainShowsEachClaimsWorkerAndTrace(t *testing.T) {
 	}
 }
 
+// A reference is an optional searchable label on a claim, such as the idempotency key behind a hashed
+// event ID. Three claims share one reference here, and one of them also has it as its event ID.
 func TestClaimsAreFoundByReference(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)

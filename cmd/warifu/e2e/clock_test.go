@@ -19,6 +19,7 @@ func TestStoreFromTheFutureRejectsClaimsUntilClockRepair(t *testing.T) {
 		return f.warifu(append(args, "--url", server.url, "--api-key-file", f.path(operatorKeyFile))...)
 	}
 	attempts := 0
+	// wantClaim claims and completes an event in one call. want is the decision or the error code.
 	wantClaim := func(event string, eventTimeOffset time.Duration, want string) {
 		t.Helper()
 		attempts++
@@ -40,6 +41,7 @@ func TestStoreFromTheFutureRejectsClaimsUntilClockRepair(t *testing.T) {
 	}
 	f.warifu("doctor", "--data", data).Want(t, exit.Failed, "warifu clock repair", "")
 
+	// With the real time restored, the server's clock is behind the store's. Only repair moves the store's time back.
 	server = f.startDev()
 	wantClaim("done", 0, "unavailable")
 	for _, offset := range []time.Duration{0, ahead, 2 * ahead} { // any of these may be the real time
@@ -52,6 +54,7 @@ func TestStoreFromTheFutureRejectsClaimsUntilClockRepair(t *testing.T) {
 	operator("clock", "repair", "--reason", "r", "--yes").Want(t, exit.OK, "TRUSTED", "moves back")
 	wantClaim("new", 0, "DECISION_GRANTED")
 
+	// The repair survives a restart and keeps the records. An event from the future is invalid again.
 	server.kill()
 	f.warifu("doctor", "--data", data).Want(t, exit.OK, "last write", "")
 	server = f.startDev()

@@ -9,6 +9,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// `warifu conformance` runs the store's test suite against a database, and prints a line for each case.
+
 func TestConformancePassesOnPostgresAndLeavesNoRows(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
@@ -62,6 +64,7 @@ func TestConformanceRefusesADatabaseThatHasClaims(t *testing.T) {
 	}
 }
 
+// The registry holds tenants and API keys. Cases that would empty its tables are skipped if it has data.
 func TestConformanceKeepsRegistryData(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")

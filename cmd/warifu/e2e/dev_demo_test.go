@@ -23,6 +23,7 @@ func (f *workDir) startDemo(inventory, payments string) (*process, []string) {
 	if len(ids) != 6 {
 		f.t.Fatalf("the startup message names the events %q, want 6", ids)
 	}
+	// row is a pattern for the event's row in `claims list`: its state, and then its number of attempts.
 	for _, want := range []struct{ consumer, id, row string }{
 		{inventory, ids[0], `COMPLETED +2 `},
 		{inventory, ids[1], `COMPLETED +1 `},
@@ -52,6 +53,8 @@ func TestDevDemoPlaysItsScenariosAndCanRunAgain(t *testing.T) {
 	if ids[0] != "order-4711" {
 		t.Errorf("the first event = %s, want order-4711", ids[0])
 	}
+	// Each row is what the history of one demo event must show: a crashed worker, redeliveries, a reused ID,
+	// an old event, an unknown outcome, and one that an operator resolved.
 	for i, wants := range [][]string{
 		{"attempt 1: lease expired", "worker inventory-1, key inventory-service", ", trace ", "2 deliveries: DUPLICATE"},
 		{"3 deliveries: DUPLICATE"},

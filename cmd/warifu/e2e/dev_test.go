@@ -79,12 +79,12 @@ func TestDevReplaysAnAcknowledgedResultAfterSIGKILL(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
 	server := f.startDev()
-	server.completeOne()
+	server.completeOne() // claims and completes an event as attempt 1
 	server.kill()
 	if code := server.wait(); code != exit.Signalled+int(syscall.SIGKILL) {
 		t.Fatalf("exit code %d, want that of SIGKILL: %s", code, server.Stderr())
 	}
-	f.startDev().wantReplay(2)
+	f.startDev().wantReplay(2) // attempt 2 must get the stored result
 }
 
 func TestDevSavesItsKeyWithPrivatePermissions(t *testing.T) {
@@ -156,6 +156,8 @@ func TestDevServesMetricsOnTheAPIPortUnlessGivenAnother(t *testing.T) {
 			if status != row.status {
 				t.Fatalf("/metrics on the API listener: status %d, want %d", status, row.status)
 			}
+			// The series must appear exactly when the API port serves metrics. The label consumer="declared"
+			// stands for any configured consumer.
 			shown := status == http.StatusOK
 			for _, want := range []string{"\nprocess_cpu_seconds_total ", "\nwarifu_store_disk_bytes ", `
 warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="regrant"} 1`} {

@@ -37,6 +37,8 @@ func TestSDKNamesInTheDocsExist(t *testing.T) {
 	found, words, pythonWords := 0, sdkWords(t, "sdk/go", ".go"), sdkWords(t, "sdk/python/src", ".py")
 	for _, file := range documents(t) {
 		for _, code := range inlineCode(t, file) {
+			// A name is looked up in the Go SDK's types. On Python pages, and for option-like names in the
+			// guides, it only has to occur as a word in that SDK's source.
 			known, checked := knownName(scopes, code)
 			if name := nameInText.FindStringSubmatch(code); name != nil && slices.Contains(pythonPages, file) && (checked || optionName.MatchString(code)) {
 				known, checked = pythonWords[name[2]] || slices.Contains(foreignNames, code), true

@@ -142,7 +142,9 @@ var exportData = sync.OnceValues(func() (map[string]string, error) {
 	return files, nil
 })
 
-// The log lists the blocks that are not run.
+// Each code block in the docs needs a reason not to run, a test that testedElsewhere names, or a kind
+// that blockChecks knows. A kind with a nil check is run by another test. The log lists the blocks
+// that are not run.
 func TestEveryDocsBlockIsTestedOrGivesAReasonNotToBe(t *testing.T) {
 	t.Parallel()
 	ran, skipped := 0, 0

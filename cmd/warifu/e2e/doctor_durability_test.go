@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
+// f.doctor runs `warifu doctor`, expects the given exit code and returns its checks by name.
+// wantFinding expects one check's status and part of its detail, and no other failure.
+
 // The default test database runs with fsync=off.
 func TestDoctorReportsFsyncOff(t *testing.T) {
 	if testing.Short() {
@@ -44,7 +47,8 @@ func TestDoctorOnlyWarnsWhenWALFunctionsAreUnavailable(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
 	url := f.durableDatabase()
-	// The SQLSTATEs: feature not supported, wrong object state and undefined function.
+	// The "history" check needs these functions to detect lost commits. The SQLSTATEs are: feature not
+	// supported, wrong object state and undefined function.
 	for _, code := range []string{"0A000", "55000", "42883"} {
 		found := f.doctor(0, "--store", clitest.AuroraProxy(t, url, code))
 		wantFinding(t, found, "history", statusWarn, code)
@@ -62,6 +66,7 @@ func TestDoctorPrintsAGrantThatFixesMissingPrivileges(t *testing.T) {
 	role := "role_" + databaseName(t, owner)
 	clitest.ExecSQL(t, owner, "CREATE ROLE "+role+" LOGIN")
 	url := strings.Replace(owner, "//warifu:", "//"+role+":", 1)
+	// Run the GRANT statement that the failed check prints. The role can then use the store.
 	clitest.ExecSQL(t, owner, mustMatch(t, `(GRANT .*)`, f.doctor(exit.Failed, "--store", url)["privileges"].Detail))
 	wantFinding(t, f.doctor(0, "--store", url), "history", statusOK, "")
 	f.warifu("keys", "bootstrap", "--store", url).Want(t, 0, "", "")

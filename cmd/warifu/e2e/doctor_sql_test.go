@@ -63,6 +63,8 @@ func TestDoctorPassesAHealthyDatabase(t *testing.T) {
 	}
 	clitest.FillClaims(t, url)
 	found := f.doctor(0, "--store", url)
+	// Each row maps a check to part of its detail. A server needs 21 connections: 16 for requests, 2 for
+	// sweeps, 2 for statistics and 1 for probes.
 	for check, detail := range map[string]string{
 		"connect": "127.0.0.1:", "dialect": "postgres", "version": "15 or newer", "isolation": "read committed",
 		"encoding": "UTF8", "writable": "yes", "schema": "(latest known: ", "database clock": "use the database's clock",
@@ -72,13 +74,14 @@ func TestDoctorPassesAHealthyDatabase(t *testing.T) {
 			t.Errorf("%s: %+v, want ok with %q", check, got, detail)
 		}
 	}
-	if len(found) != 15 {
+	if len(found) != 15 { // the 11 above and 4 others
 		t.Errorf("%d findings, want 15: %+v", len(found), found)
 	}
 	f.write("warifu.yaml", "store_file: "+f.write("store.url", url)+"\nstore_isolation: serializable\n")
 	if got := f.doctor(0, "--config", f.path("warifu.yaml"))["isolation"]; !strings.Contains(got.Detail, "serializable") {
 		t.Errorf("isolation check with --config = %+v, want serializable", got)
 	}
+	// A schema from a later release passes.
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	wantFinding(t, f.doctor(0, "--store", url), "schema", statusOK, "a newer schema is supported")
 }

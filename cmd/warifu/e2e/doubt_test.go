@@ -15,8 +15,9 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// Under HOLD, a claim whose lease expires is in doubt. The server then sends a webhook and opens a
-// finding. "canary" marks event IDs and the webhook's path, which must not leak to bodies or logs.
+// Under HOLD, a claim whose lease expires is in doubt: it waits for an operator. The server then sends
+// a webhook and opens a finding, a problem record that operators can list and assign. "canary" marks
+// event IDs and the webhook's path, which must not leak to bodies or logs.
 func TestClaimsInDoubtAreReportedAndResolvedFromTheCLI(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -65,9 +66,11 @@ func TestClaimsInDoubtAreReportedAndResolvedFromTheCLI(t *testing.T) {
 		}
 		return finding != ""
 	})
+	// An operator can assign this finding, but it closes only when no claim is in doubt.
 	f.warifu("findings", "resolve", finding, "--reason", "seen", "--yes").Want(t, exit.Precondition, "", "assign it")
 	f.warifu("findings", "assign", finding, "--to", "kim", "--reason", "seen", "--yes").Want(t, 0, "ASSIGNED", "")
 
+	// Resolve one claim with a result, and let the other two run again.
 	runBulk := func(args ...string) (n struct{ Matched, Changed int }) {
 		t.Helper()
 		o := f.warifu(append(args, "pay", "--states", "IN_DOUBT", "--reason", "looked at", "--output", "json")...)

@@ -39,7 +39,8 @@ func newInstallation(t *testing.T) *installation {
 	return &installation{f, server.url, server.key, warifuv1connect.NewTenantAdminServiceClient(conn), warifuv1connect.NewPlatformAdminServiceClient(conn)}
 }
 
-// export returns the path of an exported file, after checking that it is an empty diff.
+// export runs `warifu export` and returns the path of its output, after checking that applying that
+// file to the same server would change nothing.
 func (s *installation) export(args ...string) string {
 	s.t.Helper()
 	got := s.warifu(append([]string{"export"}, args...)...)
@@ -114,7 +115,7 @@ func TestExportAppliedToAnotherServerReproducesEveryField(t *testing.T) {
 			AcceptHoldFailOpen: true, DigestRequired: true, AcceptNoCommonScheme: true, Sliding: true, EventTimeRequired: true,
 		},
 	}))
-	from.warifu("consumers", "rename", "a/b", "007", "--tenant", "full", "--reason", "test").Want(t, exit.OK, "", "")
+	from.warifu("consumers", "rename", "a/b", "007", "--tenant", "full", "--reason", "test").Want(t, exit.OK, "", "") // adds an alias
 	for _, m := range from.state("full") {
 		wantAllSet(t, m.ProtoReflect())
 	}
@@ -126,6 +127,7 @@ func TestExportAppliedToAnotherServerReproducesEveryField(t *testing.T) {
 	} {
 		from.must(from.tenantAdmin.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Tenant: "null", Name: name, Note: note, Change: change}))
 	}
+	// A suspended tenant is exported with a warning. A deleted tenant and an API key are left out.
 	from.must(from.platformAdmin.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: "empty", Change: change}))
 	from.warifu("tenants", "suspend", "empty", "--reason", "test", "--yes").Want(t, exit.OK, "", "")
 	from.warifu("export").Want(t, exit.OK, "", "empty is suspended")
@@ -134,6 +136,7 @@ func TestExportAppliedToAnotherServerReproducesEveryField(t *testing.T) {
 	key, err := from.tenantAdmin.CreateKey(ctx, &warifuv1.CreateKeyRequest{Tenant: "full", Scopes: []string{"admin:tenant"}, Change: change})
 	from.must(key, err)
 
+	// The 15 changes create 3 tenants, the consumer a/b, its alias, and the 10 consumers of the tenant null.
 	to.warifu("apply", "-f", from.export(), "--reason", "test", "--yes").Want(t, exit.OK, "applied 15 changes", "")
 	for _, tenant := range []string{"full", "null", "empty"} {
 		if want, got := from.state(tenant), to.state(tenant); !slices.EqualFunc(want, got, proto.Equal) {
@@ -151,6 +154,7 @@ func TestExportAppliedToAnotherServerReproducesEveryField(t *testing.T) {
 	}
 	from.warifu("export", "--tenant", "gone").Want(t, exit.NotFound, "", "")
 
+	// A tenant's admin key exports only its own consumers.
 	from.setenv("WARIFU_API_KEY=" + key.GetSecret())
 	from.export()
 	if text := from.read("export.yaml"); !strings.HasPrefix(text, "consumers:\n  - name: a/b\n") {
@@ -170,6 +174,7 @@ func TestExportReadsAllPages(t *testing.T) {
 	s.warifu("apply", "--reason", "test", "--yes", "-f", s.write("tenants.yaml",
 		"tenants: [{name: t0, consumers: [{name: c0}, {name: c1}, {name: c2}, {name: c3}, {name: c4}]}, {name: t1}, {name: t2}, {name: t3}, {name: t4}]",
 	)).Want(t, exit.OK, "", "")
+	// A proxy cuts every page to 2 rows, so 5 tenants take 3 pages.
 	smallPages := map[string]proto.Message{
 		warifuv1connect.PlatformAdminServiceListTenantsProcedure: &warifuv1.ListTenantsRequest{PageSize: 2},
 		warifuv1connect.TenantAdminServiceListConsumersProcedure: &warifuv1.ListConsumersRequest{PageSize: 2},

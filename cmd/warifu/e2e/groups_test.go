@@ -7,6 +7,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// A binding gives the members of a single sign-on group some scopes in a tenant.
 func TestGroupBindingsAreManagedByCommandsAndByApply(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t)
@@ -20,6 +21,7 @@ func TestGroupBindingsAreManagedByCommandsAndByApply(t *testing.T) {
 	run("apply -f "+file)(exit.Denied, "", "only scopes that you have")
 	run("keys create --scope admin:platform,admin:tenant,read,resolve --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	s.setenv("WARIFU_API_KEY=", "WARIFU_API_KEY_FILE="+s.path("operator.key"))
+	// The 3 changes create the tenant and its 2 bindings.
 	run("apply -f "+file)(exit.OK, "applied 3 changes", "+ group team/CN=devs,OU=team")
 	run("keys rotate --overlap 0s --yes --out "+s.path("operator.key"))(exit.OK, "written to", "")
 	run("apply -f "+file)(exit.OK, "no change", "")
@@ -32,6 +34,7 @@ func TestGroupBindingsAreManagedByCommandsAndByApply(t *testing.T) {
 	s.warifu("export").Want(t, exit.OK, "name: extra", "")
 	run("apply --dry-run -f "+file)(exit.OK, "would apply 1 change", "pass --prune")
 	run("apply --prune -f "+file)(exit.Declined, "", "- group team/extra")
+	// The 2 changes reset the scopes of 007 and remove extra.
 	run("apply --prune --yes -f "+file)(exit.OK, "applied 2 changes", "")
 
 	run("groups unbind extra --tenant team --yes")(exit.NotFound, "", "not bound")

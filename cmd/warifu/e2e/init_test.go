@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// `warifu init` prepares a store (--data), and writes its keys and configuration to a directory (--dir).
+// Repeating it succeeds, other arguments are rejected, and neither changes those files.
 func TestInitIsSafeToRepeat(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)

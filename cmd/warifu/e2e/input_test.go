@@ -31,6 +31,7 @@ func fileEncodings(t *testing.T, text string) map[string]string {
 func TestInvalidFilesNameTheCause(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
+	// "500.000" is ambiguous, because some locales use the dot to group thousands.
 	const quota = "tenants:\n  - name: shop\n    quotas:\n      retained_keys_max: "
 	config, apply := []string{"config", "print", "--effective", "--config"}, []string{"apply", "--dry-run", "-f"}
 	for _, c := range []struct {

@@ -38,8 +38,9 @@ func (f *workDir) writeJournal(tenantID claim.TenantID, events ...string) {
 	}
 }
 
-// `warifu journal` reads and reconciles ("settles") the journal of a stopped server. A server that
-// starts with a journal reconciles it itself.
+// A server that fails open grants claims while its store is down, and logs them in a local journal.
+// `warifu journal` reads that of a stopped server, and reconciles ("settles") it with the store. A
+// server that starts with a journal reconciles it itself.
 //
 // It is not parallel: a process that another test starts would hold the journal's
 // lock between fork and exec.
@@ -53,7 +54,7 @@ func TestFailOpenJournalIsListedAndReconciledOfflineOrAtStart(t *testing.T) {
 	f.warifu(append([]string{"journal", "settle"}, dataFlag...)...).Want(t, exit.Precondition, "", "a server is running on")
 	server.kill()
 
-	f.writeJournal(1, "e-1", "e-2\n", "e-3")
+	f.writeJournal(1, "e-1", "e-2\n", "e-3") // 1 is the dev tenant's ID
 	f.warifu(append([]string{"journal", "status"}, dataFlag...)...).Want(t, exit.OK, "entries  3", "")
 	f.warifu(append([]string{"journal", "list", "--limit", "2"}, dataFlag...)...).Want(t, exit.OK, `"e-2\n"`, "")
 	var listed []struct {
@@ -71,8 +72,9 @@ func TestFailOpenJournalIsListedAndReconciledOfflineOrAtStart(t *testing.T) {
 		Files, Findings int64
 		Runs            map[string]int64
 	}
-	// The second run finds nothing left to reconcile.
-	for _, want := range []settled{{1, 1, map[string]int64{"UNKNOWN_RUN": 3}}, {0, 0, map[string]int64{}}} {
+	// The first run reads 1 file. Its 3 events have no record (UNKNOWN_RUN), which opens 1 finding, a
+	// problem record for the operator. The second run finds nothing left to reconcile.
+	for _, want := range []settled{{Files: 1, Findings: 1, Runs: map[string]int64{"UNKNOWN_RUN": 3}}, {Files: 0, Findings: 0, Runs: map[string]int64{}}} {
 		got := f.warifu(append([]string{"journal", "settle", "-o", "json"}, dataFlag...)...)
 		got.Want(t, exit.OK, "", "")
 		var done settled
@@ -81,6 +83,7 @@ func TestFailOpenJournalIsListedAndReconciledOfflineOrAtStart(t *testing.T) {
 		}
 	}
 
+	// A starting server reconciles a new journal without any command.
 	f.writeJournal(1, "e-4", "e-5")
 	server = f.startDev("--journal-grace", "1s", "--log-level", "info")
 	server.awaitText(server.Stderr, "reconciled a fail-open journal file")

@@ -18,7 +18,8 @@ import (
 )
 
 // serverKillScenario crashes its server under a light load. The test stops the run when it has
-// seen enough. A "lab" scenario starts its own servers. loadtest/scenarios has longer ones.
+// seen enough. A "lab" scenario starts its own servers. A violation is a broken guarantee, such as two
+// grants at once. loadtest/scenarios has longer scenarios.
 const serverKillScenario = `
 name: killed
 lab: {store: embedded}
@@ -80,7 +81,7 @@ func TestLoadtestRecoversFromAServerKillWithoutViolations(t *testing.T) {
 		s := &r.Intervals[i]
 		failed += s.Failed
 		answered += s.Answered
-		if s.At-time.Second >= r.Faults[0].Ended {
+		if s.At-time.Second >= r.Faults[0].Ended { // an interval is the second before At
 			answeredAfterRestart += s.Answered
 		}
 	}

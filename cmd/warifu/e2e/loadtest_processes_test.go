@@ -45,12 +45,14 @@ func TestPreparedLoadtestRunsInTwoProcessesWithOneReport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// r.Processes is set only in the partial report of one process.
 	if r.Generator.Processes != 2 || r.Processes != 0 || len(r.Thresholds) != 4 || r.Violations != 0 || r.Server.Metrics == "" {
 		t.Errorf("generator %+v, %d thresholds, %d violations, server %+v; want a merged report of 2 processes, 4 thresholds, no violation and server metrics", r.Generator, len(r.Thresholds), r.Violations, r.Server)
 	}
-	s := &r.Stages[2]
+	s := &r.Stages[2] // the stage in which both tenants send, for 0.9 s
+	// An arrival is a scheduled claim. Each is answered, fails, or is never sent (Unstarted).
 	if quiet, noisy := &s.Streams[0], &s.Streams[1]; quiet.Offered != 100 || noisy.Offered != 300 || noisy.Answered == 0 || noisy.Answered+noisy.Failed+noisy.Unstarted != noisy.Arrivals || noisy.Arrivals < 200 || quiet.Answered+quiet.Failed+quiet.Unstarted != quiet.Arrivals || quiet.Arrivals < 80 {
-		t.Errorf("offered %v and %v, answered %d and %d; want rates of 100 and 300 with every arrival accounted for", quiet.Offered, noisy.Offered, quiet.Answered, noisy.Answered)
+		t.Errorf("quiet: rate %v, %+v; noisy: rate %v, %+v; want rates of 100 and 300, at least 80 and 200 arrivals that are all accounted for, and a response for noisy", quiet.Offered, quiet.Tally, noisy.Offered, noisy.Tally)
 	}
 	if c := s.Costs; c.GeneratorCPU <= 0 { // a busy machine may give no reading of the server's costs
 		t.Errorf("costs = %+v, want some generator CPU time", c)
@@ -58,6 +60,7 @@ func TestPreparedLoadtestRunsInTwoProcessesWithOneReport(t *testing.T) {
 	if left, err := filepath.Glob(f.path("warifu-loadtest-*")); err != nil || len(left) != 0 {
 		t.Errorf("temporary directories = %v (error %v), want none left", left, err)
 	}
+	// A missing key file is a usage error that names it.
 	f.spawn("loadtest", "run", file, "--url", server.url, "--key", "quiet=keys/noisy.key", "--key", "noisy=keys/nobody.key", "--processes", "2").
 		Want(t, exit.Usage, "", "nobody.key")
 }
@@ -76,7 +79,7 @@ func TestStoppingALoadtestStopsAllItsProcesses(t *testing.T) {
 	terminated := f.start("loadtest", "run", file, "--processes=2", "--out=asked")
 	killed := f.start("loadtest", "run", file, "--processes=2", "--out=killed")
 	for _, p := range []*process{terminated, killed} {
-		p.awaitText(p.Stderr, "1s s left=")
+		p.awaitText(p.Stderr, "1s s left=") // the first progress line of stage s
 	}
 	terminated.MustSignal(t, syscall.SIGTERM)
 	if code := terminated.wait(); code != exit.Failed {

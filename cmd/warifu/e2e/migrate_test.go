@@ -75,6 +75,7 @@ func TestMigrateUpAppliesPendingStepsOnce(t *testing.T) {
 		t.Errorf("status after migrating = %+v, want the latest version, nothing pending and no lock holder", after)
 	}
 	f.warifu("migrate", "print").Want(t, 0, "", "no migrations are pending")
+	// A schema from a later release is reported, and is not an error.
 	clitest.ExecSQL(t, url, "UPDATE warifu_schema SET version = 99")
 	if newer := f.schemaStatus(0); !newer.Newer {
 		t.Errorf("status at version 99 = %+v, want Newer", newer)

@@ -18,6 +18,7 @@ import (
 )
 
 // startOnce starts `warifu once` for event "e" of consumer "c", with a shell script as its command.
+// `warifu once` claims the event, runs the command, and stores its output and exit code for replays.
 func (f *workDir) startOnce(flags []string, script string) *process {
 	f.t.Helper()
 	args := append([]string{"once", "--consumer", "c", "--event-id", "e"}, flags...)
@@ -51,6 +52,7 @@ func TestOnceReportsThatTheCommandRanIfRecordingFails(t *testing.T) {
 			f.warifu("claims", "get", "c", "e", "--url", server.url).Want(t, 0, "IN_PROGRESS", "")
 		})
 	}
+	// While the command runs, the test completes the same attempt with an empty result.
 	t.Run("AnotherResultIsStored", func(t *testing.T) {
 		t.Parallel()
 		f, server := newTenantWorkDir(t)
@@ -69,6 +71,7 @@ func TestOnceReportsThatTheCommandRanIfRecordingFails(t *testing.T) {
 	})
 }
 
+// A proxy drops every Complete call, until it recovers, --complete-timeout passes or a signal arrives.
 func TestOnceRetriesCompletionUntilRecoveryTimeoutOrSignal(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: waits for leases to expire")
@@ -89,7 +92,7 @@ func TestOnceRetriesCompletionUntilRecoveryTimeoutOrSignal(t *testing.T) {
 				flags = append(flags, "--complete-timeout", "1ms")
 			}
 			p := f.startOnce(flags, "echo effect; exit 3")
-			p.awaitText(p.Stderr, "--complete-timeout")
+			p.awaitText(p.Stderr, "--complete-timeout") // the notice that it is retrying
 			want := exit.OnceUnrecorded
 			switch end {
 			case "recovery":
@@ -97,7 +100,7 @@ func TestOnceRetriesCompletionUntilRecoveryTimeoutOrSignal(t *testing.T) {
 				f.warifu("claims", "get", "c", "e", "-o", "json").Decode(t, &record)
 				poll.Eventually(t, "the lease expires", func() bool { return time.Now().After(record.LeaseUntil) })
 				recovered.Store(true)
-				want = 3
+				want = 3 // the command's own exit code
 			case "signal":
 				p.MustSignal(t, syscall.SIGTERM)
 			}

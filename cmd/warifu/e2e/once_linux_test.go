@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// `warifu once` claims an event, runs a command, and stores its exit code as the outcome. Exit code 75
+// (retry) and death by a signal are not outcomes. f.once and f.startOnce run a shell script that way.
+
 // livenessPipe is the reading end of the FIFO ./alive. A command's processes hold it open as file
 // descriptor 3, so it shows whether any of them is still running.
 type livenessPipe struct {
@@ -138,7 +141,7 @@ func TestOnceStopsABackgroundProcessThatHoldsTheOutput(t *testing.T) {
 	t.Parallel()
 	for _, code := range []int{75, 137} {
 		f, _ := newTenantWorkDir(t)
-		// If the background process survived, it would record a second run.
+		// Each run adds a line to ./ran. If the background process survived, it would add a second.
 		f.once("e", nil, "(sleep 8; echo ran >> ran) & exit "+strconv.Itoa(code)).Want(t, code, "", "")
 		f.wantRuns(1)
 	}
@@ -181,6 +184,7 @@ func TestKillingOnceKillsTheCommandAndAllowsATakeover(t *testing.T) {
 	p.awaitText(p.Stdout, "up")
 	p.kill()
 	alive.awaitClosed()
+	// The next run waits for the lease to expire, and is attempt 2.
 	f.once("e", []string{"--wait", "30s"}, "echo $WARIFU_ATTEMPT").Want(t, 0, "2\n", "")
 }
 

@@ -15,12 +15,15 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// `warifu once` claims an event, runs a command and stores its outcome. exit.OnceLater means that the
+// caller should try again later.
+
 // resendNotice is part of the message that `warifu once` prints before it waits for the server.
 const resendNotice = "(--complete-timeout)"
 
 // loseResponses starts a proxy that delivers requests to the server, but drops their responses until
 // recovered is set. It counts the dropped responses in lost. Until then it also drops requests that
-// abandon an attempt, so that its lease can expire.
+// abandon an attempt (Reconcile, which gives up a grant whose response was lost), so that its lease can expire.
 func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *atomic.Int64) string {
 	t.Helper()
 	target, err := url.Parse(server)
@@ -44,6 +47,7 @@ func loseResponses(t *testing.T, server string, recovered *atomic.Bool, lost *at
 }
 
 // newHoldWorkDir starts a server whose consumer "c" puts an event in doubt when its lease expires.
+// No other attempt is then granted, so a lost grant would block the event.
 func newHoldWorkDir(t *testing.T) (*workDir, string) {
 	t.Helper()
 	f, server := newDevWorkDir(t)
@@ -85,7 +89,7 @@ func TestOnceRunsTheCommandAfterLostClaimResponses(t *testing.T) {
 	}
 }
 
-func TestOnceUsesNoAttemptsWhileResponsesAreLost(t *testing.T) {
+func TestOnceUsesOnlyOneMoreAttemptAfterALongOutage(t *testing.T) {
 	t.Parallel()
 	f, server := newTenantWorkDir(t)
 	var recovered atomic.Bool
@@ -131,6 +135,7 @@ func TestOnceReleasesALostGrantBeforeItExits(t *testing.T) {
 	if code := p.wait(); code != exit.OnceLater {
 		t.Fatalf("exit code %d, want exit.OnceLater: %s", code, p.Stderr())
 	}
+	// The lease lasts 10 minutes, so this run is granted only if the first released it.
 	f.once("e", nil, "echo effect").Want(t, 0, "effect", "")
 }
 

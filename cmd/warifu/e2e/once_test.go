@@ -22,6 +22,7 @@ func newDevWorkDir(t *testing.T) (*workDir, *process) {
 }
 
 // once runs a shell script under `warifu once` for consumer "c". Each run adds a line to ./ran.
+// `warifu once` claims the event, runs the command, and replays its output and exit code to duplicates.
 func (f *workDir) once(event string, flags []string, script string) clitest.Outcome {
 	f.t.Helper()
 	args := append([]string{"once", "--consumer", "c", "--event-id", event}, flags...)
@@ -190,6 +191,7 @@ func TestOnceExtendsTheLeaseWhileTheCommandRuns(t *testing.T) {
 	f, _ := newTenantWorkDir(t)
 	p := f.start("once", "--consumer", "c", "--event-id", "e", "--lease", "4s", "--", "sh", "-c", "echo up; exec sleep 1000")
 	p.awaitText(p.Stdout, "up")
+	// The second run waits for more than twice the lease, and still finds the event in progress.
 	f.once("e", []string{"--wait", "9s"}, "echo never").Want(t, exit.OnceLater, "", "in progress")
 	f.wantRuns(0)
 }
@@ -214,6 +216,7 @@ func TestOnceRejectsAResultStoredByAnotherClient(t *testing.T) {
 	t.Parallel()
 	f, server := newTenantWorkDir(t)
 	const onceContentType = "application/vnd.warifu.once+json"
+	// Each stored result has another content type, no exit code, or an exit code out of range.
 	for event, record := range map[string]map[string]any{
 		"type": {"contentType": "text/plain", "metadata": map[string]string{"exit-code": "0"}},
 		"code": {"contentType": onceContentType},
@@ -234,6 +237,7 @@ func TestOnceSkipsAnEventThatAnOperatorResolved(t *testing.T) {
 	t.Parallel()
 	f, server := newDevWorkDir(t)
 	f.spawn("consumers", "put", "c", "--on-lease-loss", "HOLD", "--reason", "test").Want(t, 0, "HOLD", "")
+	// Under HOLD, the expired lease leaves the event in doubt until an operator gives it an outcome.
 	for outcome, code := range map[string]int{"SUCCEEDED": 0, "REJECTED": exit.OnceRefused} {
 		crashed := claimRequest("c", outcome, 1)
 		crashed["lease"] = "1s"

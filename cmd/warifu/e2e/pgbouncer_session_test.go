@@ -16,6 +16,7 @@ func TestFullSessionPoolerIsExplainedAtStartup(t *testing.T) {
 		t.Skip("integration tier: needs PostgreSQL")
 	}
 	t.Parallel()
+	// others is the number of other clients that already hold a connection.
 	for name, others := range map[string]int{"too small for one server": 0, "held by other clients": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -20,6 +20,8 @@ import (
 
 const protocolPage = "docs/reference/protocol.md"
 
+// The protocol page documents the API as pairs of HTTP requests and responses. The tests replay them.
+
 // exchange is a request of the protocol page, and the response that follows it.
 type exchange struct{ request, response codeBlock }
 

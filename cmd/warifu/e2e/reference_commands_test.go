@@ -30,6 +30,7 @@ var sharedFlags = []struct {
 
 var connectionFlags = []string{"url", "api-key-file", "context", "ca-file", "client-cert-file", "client-key-file", "timeout"}
 
+// The test generates the pages from the command tree, and compares them with those in docs/reference.
 func TestReferenceHasACurrentPageForEachCommand(t *testing.T) {
 	t.Parallel()
 	tree := cli.Root()

@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
+// Each test generates a page from the source, and compares it with the one in docs/reference.
+
 func TestReferenceListsEverySettingWithItsDefaults(t *testing.T) {
 	t.Parallel()
 	text := "# Settings\n\n" + generatedNotice + "These settings configure `warifu serve` and `warifu dev`. Flags override environment variables, which\n" +

@@ -7,6 +7,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// Renaming a consumer adds the new name as an alias. Both names then share one set of records.
 func TestRenamedConsumerKeepsItsRecordsThroughAliases(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
@@ -27,12 +28,14 @@ func TestRenamedConsumerKeepsItsRecordsThroughAliases(t *testing.T) {
 	once("stock", "ran as inventory")
 	apply("consumers: [{name: stock}]", "--prune", "--yes").Want(t, exit.Precondition, "", "nothing was changed")
 
+	// The 4 changes update inventory, create mail, and add the aliases depot and post.
 	apply("consumers: [{name: inventory, retention: 3d, aliases: [depot]}, {name: mail, aliases: [post]}]").Want(t, exit.OK, "applied 4 changes", "")
 	once("depot", "ran as inventory")
 	exported := f.warifu("export")
 	exported.Want(t, exit.OK, "aliases: [depot, stock]", "")
 	apply(exported.Stdout, "--prune").Want(t, exit.OK, "no change", "")
 
+	// Pruning the alias stock needs confirmation. mail declares no list, so it keeps post.
 	const pruned = "consumers: [{name: inventory, retention: 3d, aliases: [depot]}, {name: mail}]"
 	apply(pruned, "--prune").Want(t, exit.Declined, "", "the alias will be removed")
 	apply(pruned, "--prune", "--yes").Want(t, exit.OK, "", "alias: stock -> -")

@@ -8,6 +8,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// A restore mark records that the store has lost records, so an unknown event may be a duplicate.
 // Marking and accepting both need confirmation, and the mark survives a restart.
 func TestRestoreMarkBlocksUnknownEventsUntilAccepted(t *testing.T) {
 	t.Parallel()
@@ -16,6 +17,7 @@ func TestRestoreMarkBlocksUnknownEventsUntilAccepted(t *testing.T) {
 	restore := func(args ...string) clitest.Outcome {
 		return f.warifu(append([]string{"restore", "--url", server.url, "--api-key-file", f.path(operatorKeyFile)}, args...)...)
 	}
+	// claim returns the decision or the error code. The UUIDs from attemptID also serve as event IDs.
 	claim := func(event string, eventTime time.Time) string {
 		m := claimRequest("demo", event, 1)
 		if !eventTime.IsZero() {

@@ -11,6 +11,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// rewrap runs the command that re-encrypts each tenant's data key, which encrypts its stored results,
+// under a new key-encryption key.
 func (f *workDir) rewrap(args ...string) clitest.Outcome {
 	f.t.Helper()
 	return f.warifu(append([]string{"data-keys", "rewrap"}, args...)...)
@@ -84,7 +86,7 @@ func TestRewrapLetsAnEmbeddedStoreDropItsOldKEK(t *testing.T) {
 	// Without the old KEK nothing is rewrapped, and the error names it.
 	f.rewrap(append(f.kekFlag("new"), append(storeFlags, "--reason", "r")...)...).Want(t, exit.Usage, "data keys              0", `add key "old" to seal_key_files`)
 	f.wantRewrapped(storeFlags, 1)
-	f.wantRewrapped(storeFlags, 0)
+	f.wantRewrapped(storeFlags, 0) // nothing is left to change
 	f.startDev(f.kekFlag("new")...).wantReplay(2)
 }
 

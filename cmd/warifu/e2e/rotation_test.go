@@ -94,6 +94,7 @@ func TestSIGHUPReloadsWebhookSecrets(t *testing.T) {
 	p.MustSignal(t, syscall.SIGHUP)
 	p.awaitText(p.Stderr, "webhook_secret_file")
 
+	// Trigger a webhook: under HOLD, the server reports a claim whose lease expires.
 	f.setenv("WARIFU_URL="+p.url, "WARIFU_API_KEY="+p.key)
 	f.warifu("consumers", "put", "pay", "--on-lease-loss", "HOLD", "--reason", "test", "--yes").Want(t, 0, "", "")
 	request := claimRequest("pay", "e", 1)

@@ -134,6 +134,7 @@ func TestServeStaysUpButUnreadyWhileDraining(t *testing.T) {
 	}
 }
 
+// The second claim long-polls for up to 30 s, while the first attempt holds the lease.
 func TestShutdownRespondsToWaitingClaimsPromptly(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)

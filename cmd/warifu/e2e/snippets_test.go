@@ -49,8 +49,8 @@ var blockChecks = map[string]func(*testing.T, *codeBlock) error{
 	"yaml config":     checkConfig,
 	"yaml apply":      nil, // by runDocument: it needs a server
 	"sh":              nil, // by runDocument
-	"sh platform":     nil, // the same, with the platform's key
-	"sh team":         nil, // the same, with a tenant's
+	"sh platform":     nil, // by runDocument, with the platform admin key
+	"sh team":         nil, // by runDocument, with a tenant's key
 	"json":            func(_ *testing.T, b *codeBlock) error { var v any; return json.Unmarshal([]byte(b.text), &v) },
 	"sql fence":       nil, // by TestDocumentedSQLGuardsRejectStaleTokens: it needs PostgreSQL
 	"sql version":     nil, // by the same test

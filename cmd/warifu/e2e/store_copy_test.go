@@ -43,6 +43,7 @@ func TestStoreCopyKeepsResultsGrantsAndFencesBothWays(t *testing.T) {
 	p.completeOne()
 	var fence int64
 	for n, to := range []string{f.migratedDatabase(), "pebble:" + f.path("back")} {
+		// Take a grant that stays open across the copy. The copy must fail while the server runs.
 		open := claimRequest("inventory", fmt.Sprint("open-", n), 10+n)
 		open["lease"] = "600s"
 		open["fence"] = p.wantGrantAbove(open, &fence)
@@ -50,6 +51,7 @@ func TestStoreCopyKeepsResultsGrantsAndFencesBothWays(t *testing.T) {
 		p.MustSignal(t, syscall.SIGTERM)
 		p.wait()
 
+		// After the copy, the source stays locked so that no server uses both stores.
 		f.store("copy", "--from", from, "--to", to).Want(t, exit.OK, "verified checksum", "verifying: ")
 		f.wantServeRefuses(from)
 		f.store("status", "--store", from).Want(t, exit.OK, "source of a finished copy", "")
@@ -58,6 +60,7 @@ func TestStoreCopyKeepsResultsGrantsAndFencesBothWays(t *testing.T) {
 			t.Error("the result is not encrypted in the database")
 		}
 
+		// On the target, the result is replayed and the open grant can be completed.
 		p = f.serveConfigured(p.key, withSmallPool(append(f.kekFlag("old"), "--store", to)...)...)
 		p.wantReplay(20 + n)
 		delete(open, "lease")
@@ -92,7 +95,8 @@ func TestStoreCopyResumesAfterKill(t *testing.T) {
 	f := newWorkDir(t)
 	first, embedded, last := f.migratedDatabase(), "pebble:"+f.path("data"), f.migratedDatabase()
 	records := clitest.FillClaims(t, first)
-	// One record that both drivers export late gets a result stored out of line.
+	// One record that both drivers export late is completed, with a result in the table claim_results.
+	// Locking that table then blocks the copy near its end.
 	clitest.ExecSQL(t, first, `WITH c AS (
 		UPDATE claims SET state = 4, outcome = 1, result_sum = sha256(''), aside_bytes = 5000
 		WHERE event_id = (SELECT max(event_id) FROM claims WHERE shard = 15) RETURNING *)
@@ -118,6 +122,7 @@ func TestStoreCopyResumesAfterKill(t *testing.T) {
 		if err := blocker.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		// The killed copy leaves both stores locked. Running it again resumes it.
 		f.wantServeRefuses(c.from)
 		f.wantServeRefuses(c.to)
 		f.store("reopen", "--store", c.to, "--yes").Want(t, exit.Precondition, "", "")
@@ -156,14 +161,14 @@ func TestStoreCopyRejectsBadPairsAndLeavesTheSourceUnlocked(t *testing.T) {
 		from, to string
 		code     int
 	}{
-		{source, "", exit.Usage},
-		{source, clitest.WithScheme("mysql", newer), exit.Usage},
-		{source, "pebble:" + f.path("link"), exit.Usage},
-		{newer, newer, exit.Usage},
-		{missing, source, exit.Precondition},
-		{source, clitest.Database(t), exit.Schema},
-		{source, newer, exit.Precondition},
-		{newer, missing, exit.Precondition},
+		{source, "", exit.Usage},                                 // no target
+		{source, clitest.WithScheme("mysql", newer), exit.Usage}, // unsupported database
+		{source, "pebble:" + f.path("link"), exit.Usage},         // the same directory through a link
+		{newer, newer, exit.Usage},                               // the same database
+		{missing, source, exit.Precondition},                     // no such source
+		{source, clitest.Database(t), exit.Schema},               // unmigrated target
+		{source, newer, exit.Precondition},                       // target with a newer schema
+		{newer, missing, exit.Precondition},                      // source with a newer schema
 	} {
 		f.store("copy", "--from", c.from, "--to", c.to).Want(t, c.code, "", "")
 	}

@@ -36,6 +36,7 @@ func TestPausedSweepSurvivesARestartAndDeletesOnResume(t *testing.T) {
 		sweep("preview").Decode(t, &seen)
 		return seen.Due == "3"
 	})
+	// A dry run still shows the reason for the pause.
 	sweep("resume", "--reason", "seen", "--dry-run").Want(t, exit.OK, "to look", "nothing was changed")
 	sweep("resume", "--reason", "seen").Want(t, exit.OK, "", "")
 	poll.Eventually(t, "the records are deleted", func() bool { // by this sweep or by the server's own
@@ -64,11 +65,13 @@ func TestApplyRetentionPreviewsConfirmsAndControlsItsJob(t *testing.T) {
 	for n := range 2 {
 		server.call("Claim", claimRequest("demo", attemptID(n), n+1))
 	}
+	// Retention defaults to twice the window, so both records would now expire sooner.
 	put("1h")
 	run("apply-retention", "demo", "--dry-run").Want(t, exit.OK, "expire sooner  2", "nothing was changed")
 	run("apply-retention", "demo", "--reason", "r").Want(t, exit.Declined, "", "2 sooner")
 	run("apply-retention", "demo", "--status").Want(t, exit.NotFound, "", "")
 	run("apply-retention", "demo", "--reason", "r", "--expected-version", "1", "--yes").Want(t, exit.Conflict, "", "")
+	// The command starts a background job. Only one can run, and a canceled one cannot resume.
 	run("apply-retention", "demo", "--reason", "r", "--yes").Want(t, exit.OK, "PENDING", "")
 	run("apply-retention", "demo", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "is already applying retention")
 	run("apply-retention", "demo", "--pause", "--reason", "r").Want(t, exit.OK, "PENDING, paused", "")

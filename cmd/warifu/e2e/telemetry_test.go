@@ -41,6 +41,7 @@ func TestMetricsSpansAndLogsAreEmittedWithoutEventIDs(t *testing.T) {
 	p.url = "http://" + mustMatch(t, `"msg":"ready","listen":"([^"]+)"`, p.awaitText(p.Stderr, `"msg":"ready"`))
 	p.call("Claim", claimRequest("payments", "CANARY-1", 1))
 
+	// The expected series are a sample from each subsystem. No series may name a tenant, consumer or event.
 	text := p.metrics("/metrics")
 	for _, want := range []string{
 		`warifu_claims_total{consumer="declared",decision="granted",on_lease_loss="hold"} 1`, `warifu_store_applied_items_total{operation="insert_or_get"} 1`,

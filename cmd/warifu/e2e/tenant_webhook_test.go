@@ -14,6 +14,8 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// A webhook reports claims in doubt, whose lease expired under the HOLD policy. One receiver serves
+// three: the operator's (/operator), the test's tenant's (/team) and another tenant's (/other).
 func TestTenantWebhookGetsOnlyItsOwnClaimsAndIsRetried(t *testing.T) {
 	t.Parallel()
 	var down atomic.Bool
@@ -41,6 +43,7 @@ func TestTenantWebhookGetsOnlyItsOwnClaimsAndIsRetried(t *testing.T) {
 	operator := []string{"--api-key-file", f.path(operatorKeyFile)}
 	other := "tenants:\n  - name: other\n    webhook: {url: " + receiver.URL + "/other}\n"
 	f.warifu(applyArgs(other, operator...)...).Want(t, exit.Usage, "", "--keys")
+	// The 2 changes create the tenant and its webhook. The secret goes to a file in the --keys directory.
 	f.warifu(applyArgs(other, append(operator, "--keys", f.path("keys"))...)...).Want(t, 0, "applied 2 changes", "other.webhook.2.secret")
 	exported := f.warifu(append([]string{"export"}, operator...)...)
 	if exported.Want(t, 0, receiver.URL+"/other", ""); strings.Contains(exported.Stdout, "whsec_") || !strings.HasPrefix(f.read("keys/other.webhook.2.secret"), "whsec_") {
@@ -73,6 +76,7 @@ func TestTenantWebhookGetsOnlyItsOwnClaimsAndIsRetried(t *testing.T) {
 		t.Error("another tenant's webhook received the claim")
 	}
 
+	// A file without a webhook deletes it only with --prune.
 	f.warifu("webhook", "rotate-secret", "--reason", "r").Want(t, 0, "whsec_", "")
 	f.warifu(applyArgs("webhook: {}")...).Want(t, 0, "no change", "--prune")
 	f.warifu(applyArgs("webhook: {}", "--prune")...).Want(t, 0, "applied 1 change", "")

@@ -25,13 +25,14 @@ func TestUsageSurvivesRestart(t *testing.T) {
 			return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(text, line) })
 		}
 	}
-	// A claim close to an audit's cutoff can be miscounted until the next audit, five minutes later.
+	// An audit recounts the stored records. A claim close to its cutoff can be miscounted until the next,
+	// five minutes later. "2" is the first digit of the audit's timestamp.
 	poll.Eventually(t, "the first audit", shows("counted at 2"))
 	first := claimRequest("inventory", "first", 2)
 	first["lease"] = "300s" // the default could expire between two counts of the leases
 	p.call("Claim", first)
 	poll.Eventually(t, "the claim is counted", shows("inventory 1 1 0"))
-	p.completeOne()
+	p.completeOne() // a second record, without a lease
 	p.MustSignal(t, syscall.SIGTERM)
 	if code := p.wait(); code != exit.OK {
 		t.Fatalf("exit code after SIGTERM = %d, want 0", code)
@@ -42,6 +43,7 @@ func TestUsageSurvivesRestart(t *testing.T) {
 	}
 
 	monthly := []string{"tenants", "usage", "--url", p.url, "--api-key-file", f.path(operatorKeyFile)}
+	// The columns are: name, deleted, claims, granted, duplicates, over quota, failed and peak storage.
 	if got := f.warifu(monthly...); !regexp.MustCompile(`dev +no +2 +2 +0 +0 +0 +[1-9]`).MatchString(got.Stdout) {
 		t.Errorf("monthly usage = %+v, want the 2 claims of the tenant dev", got)
 	}

@@ -17,7 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// scenario causes a fault, and passes its alerts to monitor.checkFireAndClear.
+// scenario causes a fault, and passes its alerts to monitor.checkFireAndClear. That expects them to fire
+// in a real Prometheus after its first function, the fault, and to clear after its second, the repair.
+// An empty repair means that the alert clears with time.
 type scenario struct {
 	name   string
 	run    func(t *testing.T, alerts []string)
@@ -72,6 +74,7 @@ func TestEachFaultFiresAndClearsItsAlerts(t *testing.T) {
 	all.Wait()
 }
 
+// rollingRestart replaces one server and restarts another under load. No alert may fire.
 func rollingRestart(t *testing.T, _ []string) {
 	t.Helper()
 	s := newPostgresInstallation(t)
@@ -212,6 +215,7 @@ func startupHangs(t *testing.T, alerts []string) {
 
 const clockError = 5 * 24 * time.Hour
 
+// clockAhead leaves the store's time five days behind the wall clock, until an operator confirms the jump.
 func clockAhead(t *testing.T, alerts []string) {
 	t.Helper()
 	s := newEmbeddedInstallation(t)
@@ -225,6 +229,7 @@ func clockAhead(t *testing.T, alerts []string) {
 	startMonitor(t, []*server{v}).checkFireAndClear(alerts, func() {}, func() { s.cliWithReason("clock", "confirm") })
 }
 
+// clockBehind restarts a server on a store that ran five days in the future, until an operator repairs it.
 func clockBehind(t *testing.T, alerts []string) {
 	t.Helper()
 	s := newEmbeddedInstallation(t)
@@ -249,6 +254,7 @@ func databaseFills(t *testing.T, alerts []string) {
 		func() { s.execSQL(`DROP TRIGGER no_space ON claims`) })
 }
 
+// resultCorrupt flips a bit in an encrypted result, and then requests its replay.
 func resultCorrupt(t *testing.T, alerts []string) {
 	t.Helper()
 	s := newPostgresInstallation(t)

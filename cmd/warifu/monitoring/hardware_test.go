@@ -60,7 +60,8 @@ func (d *fillableDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 1 << 40}, nil
 }
 
-// diskFills and filterCorrupt are alert scenarios; see scenarios in alerts_test.go.
+// diskFills and filterCorrupt are alert scenarios. checkFireAndClear expects the alerts to fire in
+// Prometheus after its first function, the fault, and to clear after its second, the repair.
 func diskFills(t *testing.T, alerts []string) {
 	t.Helper()
 	disk := &fillableDisk{FS: vfs.Default}

@@ -12,6 +12,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// Under the HOLD policy, a claim whose lease expires is in doubt until an operator acts. A Prometheus
+// alert and a finding (a problem record for operators) both report such claims. m.await waits until a
+// PromQL expression has a result. The rules and waits run speedUp times faster than in production.
+
 // doubtOnTwoServers is an alert scenario. The servers keep reporting the last count while the
 // database is down, and a separate alert shows that the count is stale.
 func doubtOnTwoServers(t *testing.T, alerts []string) {

@@ -10,7 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// The commands reach a server with a journal, so they can learn of the other only from its heartbeat.
+// A FAIL_OPEN consumer is granted claims during a store outage, and a server logs those in its journal.
+// Commands must warn if any running server has no journal. They reach a server that has one, so they
+// can learn of the other only from its heartbeat.
 func TestCommandsWarnOfFailOpenWithoutAJournal(t *testing.T) {
 	testbinary.Track(t)
 	t.Parallel()

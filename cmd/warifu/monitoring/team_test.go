@@ -68,6 +68,7 @@ func TestTeamMetricsAreConsistentThroughALoadBalancer(t *testing.T) {
 		}
 		awaitSeries(t, p, fmt.Sprint(granted, " == ", events))
 	}
+	// Each round delivers 3 events, with a restart between the two rounds.
 	deliver()
 	a.Stop()
 	a.start()
@@ -80,6 +81,7 @@ func TestTeamMetricsAreConsistentThroughALoadBalancer(t *testing.T) {
 		t.Error("the alert fires without a claim in doubt")
 	}
 
+	// Under HOLD, the expired lease leaves this claim in doubt, which fires the guide's alert.
 	abandoned := warifu.Event{Consumer: "payments", ID: "abandoned"}
 	must[warifu.Claim](t)(b.client().Claim(t.Context(), abandoned, warifu.WithLease(time.Second)))
 	awaitSeries(t, p, firing("ClaimsInDoubt"))

@@ -34,6 +34,7 @@ func TestChartInstallsAndUpgradesWithoutLosingRecords(t *testing.T) {
 func testEmbedded(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subtest
 	c.Create(t, "/apis/storage.k8s.io/v1/storageclasses", "expandable", object{"provisioner": "test", "allowVolumeExpansion": true})
 	r := newRelease(t, c, "embedded", "--values=testdata/embedded.yaml", "--set=persistence.storageClass=expandable")
+	// Maintenance mode runs an idle server, so that commands in the pod can open the store.
 	r.upgrade(t, "--set=maintenance=true,settings.backup_dir=/data/backups,settings.backup_every=1h")
 	r.bootstrap(t)
 	idle := r.exec(t, append([]string{"config", "print", "--effective"}, r.running()[0].Spec.Containers[0].Args[1:]...)...)
@@ -54,7 +55,7 @@ func testEmbedded(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a
 	r.bumpChart(t)
 	r.values = append(r.values, "--set=image.tag=v2,persistence.size=30Gi,podLabels.team=payments")
 	r.upgrade(t)
-	r.checkReplay(t, 1)
+	r.checkReplay(t, 1) // 1 server must replay the result of firstClaim
 	if size := r.claim(t, "warifu-data").Spec.Resources.Requests.Storage; size != "30Gi" {
 		t.Errorf("the claim requests %s, want 30Gi", size)
 	}
@@ -86,6 +87,7 @@ func testSQL(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subt
 	r.upgrade(t)
 	r.bootstrap(t)
 	r.firstClaim(t)
+	// The values come from testdata/sql.yaml and options.yaml. Kubernetes must not expand the "$$".
 	checkSettings(t, r, object{"quota_keys": "50000000", "docs": "false", "log_level": "info", "oidc_claim": "a$$b"})
 	checkPodOptions(t, r)
 	checkIngress(t, r)
@@ -113,6 +115,7 @@ func testSQL(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subt
 	r.checkReplay(t, 3)
 }
 
+// The journal is a server's local log of the claims that it granted during a store outage.
 func testJournal(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a subtest
 	r := newRelease(t, c, "journal", "--values=testdata/sql.yaml", "--set=serviceAccount.existingName=shared",
 		"--set=database.existingSecret=,database.urlFile=/vault/url",

@@ -17,6 +17,8 @@ import (
 
 type object = controlplane.Object
 
+// A "claim" in this file is a Kubernetes PersistentVolumeClaim.
+
 // kubelet runs the pods of one namespace as local warifu processes. It moves their absolute paths
 // into a temporary directory and their ports to loopback. It does not run sidecars.
 type kubelet struct {

@@ -95,6 +95,7 @@ func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 		return dir
 	}
 	old := write(t, store+item+box+open, impl+"func Private() {}\n")
+	// Each row has the new source of both packages, and the name that a break must mention ("" for no break).
 	for _, tc := range []struct{ name, store, impl, broken string }{
 		{"moved type", alias, impl + item, ""},
 		{"moved type loses a field", alias, impl + strings.Replace(item, "Next", "next", 1), "Item.Next"},

@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// An adapter is a separate Go module for one broker or framework. The guide shows the steps for Kafka.
 func TestGuideInstallStepsWorkForEveryAdapter(t *testing.T) {
 	t.Parallel()
 	_, steps, _ := strings.Cut(readFile(t, filepath.Join(current.dir, "docs/build/go.md")), "<!-- install -->\n```sh\n")

@@ -22,6 +22,7 @@ func testCockroachHA(t *testing.T, found tools, c *kube.Cluster) {
 	c.Create(t, "/api/v1/namespaces", "monitoring", kube.Object{})
 	e := w.example(t, "cockroach-ha", ns)
 	e.apply(t, "image="+imageOne, "cockroach_license_key=crl-0-Zmlyc3QgbGljZW5jZSBrZXkgb2YgdGhlIHRlc3Q")
+	// The first apply creates a fault-tolerant database, and then the servers.
 	checkDatabaseServers(t, w, ns, "warifu", imageOne)
 	if !inOrder(
 		ns.eventIndex("create", "statefulsets", "cockroach"), ns.eventIndex("create", "jobs", "cockroach-init-"), ns.eventIndex("done", "jobs", "cockroach-init-"),
@@ -54,6 +55,7 @@ func testCockroachHA(t *testing.T, found tools, c *kube.Cluster) {
 	checkDatabasePolicyAndBudget(t, ns, portsOf(&pod.Spec.Containers[0]))
 	checkDatabaseCertificates(t, ns, set)
 
+	// The second apply upgrades the servers and renews the licence key.
 	e.setPodOptions(t)
 	e.apply(t, "image="+imageTwo, "cockroach_license_key=crl-0-c2Vjb25k")
 	ns.awaitServers(t, imageTwo)

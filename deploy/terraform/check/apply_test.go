@@ -50,6 +50,7 @@ func testSingleNode(t *testing.T, found tools, c *kube.Cluster) {
 		t.Errorf("the data directory %q is not on the volume", dir)
 	}
 
+	// Upgrade with a new image and the pod options, and then run the program with the pod's files.
 	e.setPodOptions(t)
 	ns.addTracingSecret(t)
 	e.apply(t, "image="+imageTwo)
@@ -108,6 +109,7 @@ func testPostgres(t *testing.T, found tools, c *kube.Cluster) {
 	e := w.example(t, "postgres", ns, "store_url="+urlWithCA, "store_ca_file="+writeDatabaseCA(t), "plan_file="+plan, "host=warifu.example.com")
 	e.apply(t, "image="+imageOne)
 	m := checkDatabaseServers(t, w, ns, "warifu", imageOne)
+	// testdata/plan.json is the output of `warifu plan capacity`, from which the module sizes the servers.
 	for setting, want := range map[string]string{"filter_memory": "6239MiB", "store_conns": "4"} {
 		if m.config[setting] != want {
 			t.Errorf("%s = %q, want %q from the capacity plan", setting, m.config[setting], want)
@@ -133,6 +135,7 @@ func testPostgres(t *testing.T, found tools, c *kube.Cluster) {
 	}
 	checkRotation(t, e, strings.Replace(urlWithCA, "secret-word", "rotated-word", 1))
 
+	// Upgrade with a new image and the pod options.
 	before := onlyOne(t, ns.jobs).Name
 	e.setPodOptions(t)
 	ns.addTracingSecret(t)

@@ -15,7 +15,8 @@ import (
 
 const collectorToken = "token-of-the-collector"
 
-// setPodOptions makes the example use every variable that customizes pods.
+// setPodOptions makes the Terraform example use every variable that customizes pods. The checks in
+// this file expect the values in testdata/options_override.tf.
 func (e *example) setPodOptions(t *testing.T) {
 	t.Helper()
 	const name = "options_override.tf"
@@ -71,6 +72,7 @@ func checkPodOptions(t *testing.T, ns *namespace) {
 	}
 }
 
+// checkSidecars checks that the pod has the options' three native sidecars, with their settings.
 func checkSidecars(t *testing.T, ns *namespace, pod *kube.PodSpec) {
 	t.Helper()
 	// A second ordinary container would keep a Job from finishing.

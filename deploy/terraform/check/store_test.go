@@ -58,6 +58,7 @@ func (m *containerFiles) runMigration(t *testing.T, w *workspace) (trusted bool)
 	return trusted
 }
 
+// handshake accepts PostgreSQL's SSLRequest with "S", and then performs the TLS handshake.
 func handshake(conn net.Conn) error {
 	defer conn.Close()
 	var sslRequest [8]byte

@@ -49,6 +49,7 @@ func TestListJoinsAllPagesUpToTheLimit(t *testing.T) {
 	if calls := f.takeMethodNames(); calls != "ListConsumers ListConsumers ListConsumers" {
 		t.Errorf("calls = %q, want one ListConsumers for each of 3 pages", calls)
 	}
+	// Each row maps a --limit to the page sizes requested. A page holds at most 500 rows.
 	for limit, sizes := range map[int][]uint32{1: {1}, 500: {500}, 501: {500, 1}, 1203: {500, 500, 203}} {
 		got := namesIn(t, f.run("consumers", "list", "-o", "json", "--limit", fmt.Sprint(limit)).Stdout)
 		all := f.takeRequests()
@@ -86,6 +87,7 @@ func TestPageSizePrintsOnePageAndTheNextToken(t *testing.T) {
 	if seen != "c0000 c0001 c0002 c0003 c0004 " || page.NextPageToken != "" {
 		t.Errorf("names = %q, last token = %q; want c0000 to c0004 and no token", seen, page.NextPageToken)
 	}
+	// A table prints the next token on stderr. --page-size and --limit exclude each other.
 	f.run("consumers", "list", "--page-size", "2").Want(t, exit.OK, "c0001", "--page-token 2")
 	f.run("consumers", "list", "--page-size", "2", "--limit", "2").Want(t, exit.Usage, "", "none of the others can be")
 }
@@ -104,6 +106,7 @@ func TestEmptyListPrintsAnEmptyJSONArray(t *testing.T) {
 func TestListRetriesAndNeverPrintsAPartialResult(t *testing.T) {
 	t.Parallel()
 	f := newFakeWithConsumers(t, 600)
+	// The first page succeeds (nil), and replies for the second are lost. A call gets three tries.
 	f.failNext("ListConsumers", nil, lostReplyError())
 	if got := namesIn(t, f.run("consumers", "list", "-o", "json").Stdout); len(got) != 600 {
 		t.Errorf("got %d names after one lost reply, want 600", len(got))
@@ -132,6 +135,7 @@ func TestTablesShowTheFieldsAndEscapeControlCharacters(t *testing.T) {
 	f := newPopulatedFake(t)
 	f.mu.entries = []*warifuv1.AuditEntry{{At: timestamppb.New(fakeNow), Actor: "key1", Action: "tenant.suspend", Target: "shop", Reason: "\x1b[2Jgone"}}
 	f.mu.keys[0].ExpiresAt, f.mu.keys[1].RevokedAt = timestamppb.New(fakeNow), timestamppb.New(fakeNow)
+	// Each row maps a command to text that its table must contain. The values are the fake's data.
 	for args, want := range map[string][]string{
 		"tenants list":            {"ID", "shop", "ACTIVE", "yes"},
 		"tenants get shop":        {"retained-keys-max    1000", "live-leases-max", "default", "version"},
@@ -203,6 +207,7 @@ func TestShellCompletionListsNamesFromTheServer(t *testing.T) {
 	t.Parallel()
 	f := newPopulatedFake(t)
 	f.completionTimeout = clitest.Timeout
+	// Each row maps a partly typed command to the end of its suggestions.
 	for args, want := range map[string]string{
 		"consumers get ":                      "inventory\n:4\n",
 		"consumers get x":                     ":4\n",

@@ -16,7 +16,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// newPopulatedFake returns a fake with a tenant, a consumer, keys, a finding and claims.
+// newPopulatedFake returns a fake with a tenant, a consumer, keys, claims and a finding, which is
+// a problem recorded for an operator.
 func newPopulatedFake(t *testing.T) *fakeAPI {
 	t.Helper()
 	f := newFakeAPI(t)
@@ -38,7 +39,9 @@ func newPopulatedFake(t *testing.T) *fakeAPI {
 }
 
 // change(n) expects version n, which the command reads from the populated fake.
-// Bare numbers in enum fields are the protobuf values of the names in the arguments.
+// Bare numbers in enum fields are the protobuf values of the names in the arguments. Those in
+// Resolution and Action stand for the subcommand: resolve, retry or forget. Without --limit, PageSize
+// comes from the command's default.
 func TestEachAdminCommandSendsTheExpectedRequest(t *testing.T) {
 	t.Parallel()
 	change := func(version int64) *warifuv1.Change { return &warifuv1.Change{Reason: "why", ExpectedVersion: version} }

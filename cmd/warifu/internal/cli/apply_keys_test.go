@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// `warifu apply` creates the keys that a YAML file declares, and saves their secrets in the --keys
+// directory. clitest.KeyedTenant declares the tenant shop, whose first key is named workers.
+
 func TestApplyNeverLeavesAKeyWhoseSecretIsNotSaved(t *testing.T) {
 	t.Parallel()
 	f, dir := newFakeAPI(t), t.TempDir()
@@ -51,6 +54,8 @@ func TestApplyWarnsToRevokeAKeyWhoseResponseWasLost(t *testing.T) {
 	f.apply(clitest.KeyedTenant, "--keys", t.TempDir()).Want(t, exit.Unavailable, "", "revoke it before you retry")
 }
 
+// Before it creates a key, apply writes an empty ".pending" marker file. A later run warns about a
+// marker that is left, because that key's secret may never have been saved.
 func TestApplyKeepsTheMarkerOfAKeyWhoseResponseWasLost(t *testing.T) {
 	t.Parallel()
 	f, dir := newFakeAPI(t), t.TempDir()

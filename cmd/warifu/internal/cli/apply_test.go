@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// twoTenants is a file for `warifu apply`. On an empty server it makes 4 changes: it creates 2
+// tenants and 2 consumers.
 const twoTenants = `
 tenants:
   - name: shop
@@ -106,7 +108,8 @@ func TestApplyTreatsEquivalentValuesAsUnchanged(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.consumers["/a"] = &warifuv1.Consumer{Name: "a", Version: 1, Policy: &warifuv1.ConsumerPolicy{
-		OnLeaseLoss: 1, OnUnavailable: 1, RedeliveryWindow: durationpb.New(36 * time.Hour), LeaseMax: durationpb.New(90 * time.Minute),
+		OnLeaseLoss: 1, OnUnavailable: 1, // the defaults, REGRANT and FAIL_CLOSED
+		RedeliveryWindow: durationpb.New(36 * time.Hour), LeaseMax: durationpb.New(90 * time.Minute),
 	}}
 	f.mu.consumers["/b"] = &warifuv1.Consumer{Name: "b", Version: 1}
 	f.run("apply", "-f", f.writeApplyFile("consumers:\n  - {name: a, redelivery_window: 1d12h, lease_max: 1h30m, retention: 0s}\n  - {name: b, on_lease_loss: REGRANT}\n")).
@@ -121,6 +124,7 @@ func TestApplyConfirmsDeletionsAndWeakerSettings(t *testing.T) {
 	f.mu.consumers["ink/other"] = &warifuv1.Consumer{Name: "other", Version: 9}
 	f.mu.tenants["ink"] = &warifuv1.Tenant{Name: "ink", Version: 1}
 	_ = f.takeRequests()
+	// Only --prune deletes the undeclared consumer. That, a shorter window and a lower quota all need confirmation.
 	f.apply(twoTenants).Want(t, exit.OK, "no change", "")
 	f.apply(twoTenants, "--prune").Want(t, exit.Declined, "", "- consumer shop/old")
 	f.apply(strings.Replace(twoTenants, "4h", "3h", 1)).Want(t, exit.Declined, "", "shortened")
@@ -129,6 +133,7 @@ func TestApplyConfirmsDeletionsAndWeakerSettings(t *testing.T) {
 	if got := f.takeChanges(); got != "" {
 		t.Fatalf("changes without a confirmation = %q, want none", got)
 	}
+	// The fake reports 42 retained records for every change.
 	f.run("apply", "-f", f.writeApplyFile(twoTenants), "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "42 retained records")
 	if got := f.takeChanges(); got != "" {
 		t.Fatalf("changes of a dry run = %q, want none", got)
@@ -185,6 +190,7 @@ func TestApplyChangesNothingIfItsDryRunIsRejected(t *testing.T) {
 func TestApplyResumesAfterAPartialFailure(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
+	// The third change, the consumer payments, fails. The next run applies it and the fourth.
 	f.failNext("PutConsumer", nil, apiError(warifuv1.Reason_REASON_CONFLICT))
 	f.apply(twoTenants).Want(t, exit.Conflict, "", "applied 2 of 4 changes")
 	ids := map[string]bool{}

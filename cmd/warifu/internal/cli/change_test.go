@@ -14,8 +14,9 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
-// destructiveCommands need confirmation. Each row has the text to type, the calls sent
-// before the prompt, and the call sent after confirmation.
+// destructiveCommands need confirmation. Each row has the command, the text to type, the calls sent
+// before the prompt, and the call sent after confirmation. "(dry)" marks a dry run. The updates
+// rename the tenant, tighten a quota or weaken the consumer's protection against duplicates.
 var destructiveCommands = []struct {
 	args, confirmation        string
 	previewCalls, changeCalls string
@@ -54,7 +55,7 @@ func TestDestructiveCommandsNeedTheNameTypedOrYes(t *testing.T) {
 				name string
 				Run  func() clitest.Outcome
 				code int
-				want string
+				want string // the calls that the server must receive
 			}{
 				{"no terminal", func() clitest.Outcome { return f.run(args...) }, exit.Declined, c.previewCalls},
 				{"another name", func() clitest.Outcome { return f.runAtTerminal("yes\n", args...) }, exit.Declined, c.previewCalls},
@@ -122,6 +123,7 @@ func TestMissingReasonIsPromptedForAtATerminal(t *testing.T) {
 	f.runAtTerminal("\n", "tenants", "resume", "shop").Want(t, exit.Usage, "", "--reason")
 }
 
+// In the fake, the tenant has version 4 and the claim has fencing token 77.
 func TestStaleExpectedVersionOrFenceIsAConflict(t *testing.T) {
 	t.Parallel()
 	f := newPopulatedFake(t)
@@ -196,6 +198,7 @@ func TestErrorReasonsMapToExitCodes(t *testing.T) {
 func TestBulkCommandCountsAllPagesBeforeChangingAny(t *testing.T) {
 	t.Parallel()
 	f := newPopulatedFake(t)
+	// The pages match 2 + 0 + 3 = 5 claims. 4 are changed, and 1 changed concurrently (MovedOn).
 	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}, {}, {Matched: 3, Changed: 2, MovedOn: 1}}
 	got := f.run("claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes", "-o", "json")
 	got.Want(t, exit.Conflict, `"changed": 4`, "1 claims changed concurrently")
@@ -212,7 +215,7 @@ func TestBulkChangeIsRetriedOnlyIfCertainlyNotApplied(t *testing.T) {
 	t.Parallel()
 	f := newPopulatedFake(t)
 	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
-	f.failNext("ResolveClaims", nil, lostReplyError())
+	f.failNext("ResolveClaims", nil, lostReplyError()) // nil lets the dry run succeed
 	args := []string{"claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes"}
 	f.run(args...).Want(t, exit.Unavailable, "", "run the command again")
 	if calls := f.takeMethodNames(); calls != "ResolveClaims(dry) ResolveClaims" {

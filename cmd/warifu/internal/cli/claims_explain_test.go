@@ -93,8 +93,9 @@ Note: the tenant reached its history limit, so duplicates and rejections up to N
 	f.run("claims", "explain").Want(t, exit.Usage, "", "")
 }
 
-// The fake, like an older server, ignores the reference filter.
-func TestAnIgnoredReferenceShowsNoClaims(t *testing.T) {
+// A reference is the idempotency key or sender's event ID that is stored with a claim. The fake,
+// like an older server, ignores the filter for it, and the commands must not show what it returns.
+func TestUnrelatedClaimsAreHiddenIfTheServerIgnoresAReference(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "unrelated", State: warifuv1.State_STATE_IN_DOUBT}}

@@ -7,6 +7,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
+// A claim is in doubt when its lease expired without a completion and the policy forbids another
+// attempt. --unfinished lets `claims resolve` also complete a claim that is in progress or released.
 func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
 	t.Parallel()
 	// The values are the exit codes without and with --unfinished.
@@ -25,6 +27,7 @@ func TestResolveNeedsAFlagUnlessTheClaimIsInDoubt(t *testing.T) {
 				if state != warifuv1.State_STATE_ABSENT {
 					f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "e", State: state, Fence: 5}}
 				}
+				// The error suggests the flag if it would have changed the result.
 				hint := ""
 				if code != want.unfinished {
 					hint = "--unfinished"

@@ -58,6 +58,8 @@ func (s *clientCertServer) takeCallers() []string {
 	return all
 }
 
+// A context is a saved server URL with its API key and TLS files. `usage` serves as any API call:
+// its output contains "retained_keys" when it succeeds.
 func TestContextTLSFilesAreUsedOnlyForItsOwnServer(t *testing.T) {
 	t.Parallel()
 	f, key := newFakeWithoutCredentials(t)
@@ -73,6 +75,7 @@ func TestContextTLSFilesAreUsedOnlyForItsOwnServer(t *testing.T) {
 	if got := own.takeCallers(); !slices.Equal(got, []string{"ann", "ann"}) {
 		t.Errorf("the context's server saw the client certificates %q, want ann twice", got)
 	}
+	// Another server gets neither the context's CA nor its client certificate.
 	f.run(elsewhere...).Want(t, exit.Unavailable, "", "certificate")
 	f.run(append(elsewhere, "--context", "prod")...).Want(t, exit.Unavailable, "", "certificate")
 	f.run(append(elsewhere, "--ca-file", caFile)...).Want(t, exit.OK, "retained_keys", "")

@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// The settings are sliding, on_too_old and event_time_required.
+// The settings are sliding (duplicates extend a record's retention), on_too_old (the decision for an
+// event too old to deduplicate) and event_time_required.
 func TestEventAgeSettingsAgreeInFilesFlagsAndOutput(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
@@ -31,9 +32,11 @@ func TestEventAgeSettingsAgreeInFilesFlagsAndOutput(t *testing.T) {
 		"on_too_old: GRANT":          "may run again",
 		"event_time_required: false": "no longer required",
 	} {
+		// The replacer swaps this one setting of the file for its weaker value.
 		field, _, _ := strings.Cut(text, ":")
 		f.apply(strings.NewReplacer(field+": true", text, field+": REFUSE", text).Replace(file)).Want(t, exit.Declined, "", wantWarning)
 	}
+	// --keep leaves the settings that the command omits unchanged.
 	f.run("consumers", "put", "stock", "--keep", "--on-too-old", "allow", "--reason", "r", "--yes").Want(t, exit.Usage, "", "REFUSE or GRANT")
 	f.run("consumers", "put", "stock", "--keep", "--sliding=false", "--reason", "r", "--yes").Want(t, exit.OK, "", "no longer extend")
 	got = f.mu.consumers["/stock"].GetPolicy()

@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// fakeRetention has one job.
+// fakeRetention has one job. The job applies a consumer's changed retention to its existing records.
 type fakeRetention struct {
 	warifuv1connect.UnimplementedRetentionServiceHandler
 	job *warifuv1.RetentionJob
@@ -38,7 +38,8 @@ func (f *fakeRetention) ApplyRetention(_ context.Context, m *warifuv1.ApplyReten
 	return &warifuv1.ApplyRetentionResponse{Job: f.job}, nil
 }
 
-func TestApplyRetentionWithoutCountAlwaysAsks(t *testing.T) {
+// --no-count skips counting the affected records, so the command cannot tell that the change is harmless.
+func TestApplyRetentionWithoutCountNeedsConfirmation(t *testing.T) {
 	t.Parallel()
 	fake := &fakeRetention{}
 	f := newFakeAPI(t)

@@ -16,6 +16,9 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
+// A context is a saved server URL with an API key and a default tenant. `usage` serves as any API
+// call here: its output contains "retained_keys" when it succeeds.
+
 // newFakeWithoutCredentials returns a fake whose commands have no URL or key in their
 // environment, and a well-formed API key.
 func newFakeWithoutCredentials(t *testing.T) (f *fakeAPI, key string) {
@@ -57,7 +60,7 @@ func TestContextsAreSavedPrivatelyAndNeverShowTheSecret(t *testing.T) {
 	} {
 		got := f.run(args...)
 		got.Want(t, exit.OK, id, "")
-		if strings.Contains(got.Stdout+got.Stderr, key[len("wf_live_")+len(id)+1:]) {
+		if strings.Contains(got.Stdout+got.Stderr, key[len("wf_live_")+len(id)+1:]) { // the secret follows the ID
 			t.Errorf("%v shows the secret: %s", args, got.Stdout)
 		}
 	}
@@ -107,6 +110,7 @@ func TestContextAddRejectsInvalidInputAndSavesNothing(t *testing.T) {
 	if _, err := os.Stat(f.contextsPath()); !os.IsNotExist(err) {
 		t.Errorf("Stat of the contexts file = %v, want it not to exist", err)
 	}
+	// A valid http:// URL of a remote host is saved, with a warning.
 	f.runPiped(key, "context", "add", "far", "--url", "http://w.example", "--api-key-stdin").Want(t, exit.OK, "", "unencrypted")
 }
 

@@ -49,10 +49,10 @@ type fakeAPI struct {
 		findings           []*warifuv1.Finding
 		entries            []*warifuv1.AuditEntry
 		claims             []*warifuv1.ClaimRecord
-		failures           map[string][]error // by method: errors for its next calls
-		bulkPages          []*warifuv1.ResolveClaimsResponse
-		applied            map[string]bool // change IDs
-		blockListConsumers chan struct{}   // ListConsumers waits for it to close, unless it is nil
+		failures           map[string][]error                // by method: errors for its next calls
+		bulkPages          []*warifuv1.ResolveClaimsResponse // the pages that ResolveClaims returns
+		applied            map[string]bool                   // change IDs
+		blockListConsumers chan struct{}                     // ListConsumers waits for it to close, unless it is nil
 	}
 }
 
@@ -187,6 +187,7 @@ func (f *fakeAPI) checkChange(c *warifuv1.Change, currentVersion int64) (applied
 	return false, nil
 }
 
+// fakeConsequence is the fake's summary of what a change affects.
 var fakeConsequence = &warifuv1.Consequence{
 	RetainedKeys: 42, LiveLeases: 3, InDoubt: 1, CountedAt: timestamppb.New(fakeNow), Notes: []string{"a note of the server"},
 }

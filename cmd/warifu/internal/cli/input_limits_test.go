@@ -59,6 +59,7 @@ func TestEncodingThatTheServerIgnoresIsRefused(t *testing.T) {
 	f, api := newFakeAPI(t), connect.NewServer()
 	warifuv1connect.RegisterClaimFileServiceHandler(api, olderClaimFileService{})
 	connecthttp.Mount(f.mux, api)
+	// The server's response does not confirm the encoding, so it may have misread the file.
 	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes", "--encoding", "shift_jis").Want(t, exit.Precondition, "", "")
 	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes").Want(t, exit.OK, "", "")
 }

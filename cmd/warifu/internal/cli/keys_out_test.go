@@ -67,12 +67,14 @@ func TestRotateReadsTheKeyIDFromTheOutFileAndReplacesIt(t *testing.T) {
 	if err := os.Symlink(path, link); err != nil {
 		t.Fatal(err)
 	}
+	// The output names the old key, which stays valid until a given time.
 	f.run("keys", "rotate", "--reason", "r", "--out", link).Want(t, exit.OK, key.ID+", until", "")
 	// The fake returns this secret for every rotation.
 	wantKeyFile(t, path, "wf_live_key9_secret_sum")
 }
 
-// A rotated key outlives the declared expiry, and --prune must not revoke it.
+// A rotated key outlives the declared expiry, and --prune must not revoke it. FirstExpiresAt is the
+// expiry of the key that it descends from. key1 is the old key, still valid after its rotation into key2.
 func TestApplyKeepsARotatedKey(t *testing.T) {
 	t.Parallel()
 	f, declared := newFakeAPI(t), time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -86,7 +88,9 @@ func TestApplyKeepsARotatedKey(t *testing.T) {
 	f.mu.keys = []*warifuv1.Key{inOverlap, key("key2", declared.AddDate(1, 0, 0))}
 	const file = "keys: [{name: a, scopes: [claim], expires: 2200-01-01}]"
 	f.apply(file, "--prune", "--yes").Want(t, exit.OK, "no change", "")
+	// An earlier declared expiry fits neither key: apply creates 1 key and revokes 2.
 	f.apply(strings.Replace(file, "2200", "2199", 1), "--prune", "--dry-run").Want(t, exit.OK, "would apply 3 changes", "")
+	// The old key alone does not satisfy the declaration.
 	f.mu.keys = f.mu.keys[:1]
 	f.apply(file, "--prune", "--dry-run").Want(t, exit.OK, "would apply 1 change", "+ key a")
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
+// twoTenantScenario needs the consumer loadtest (a stream's default) in the tenants quiet and noisy,
+// and the consumer other in noisy. `loadtest prepare` creates those, and a key for each tenant.
 const twoTenantScenario = `name: two
 streams:
   - {name: a, tenant: quiet}

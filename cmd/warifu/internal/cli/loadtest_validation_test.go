@@ -87,6 +87,7 @@ func TestLoadtestRunValidatesMultiProcessFlags(t *testing.T) {
 	t.Parallel()
 	plain, _ := scenarioFile(t, "name: x\nstreams: [{name: a}]\nstages: [{name: s, for: 1s, rate: 10}]\n")
 	lab, _ := scenarioFile(t, labScenario)
+	// These flags start one of several processes by hand, as an alternative to --processes.
 	manualSplit := []string{"--of=2", "--run-id=abcdefgh", "--seed=1", "--start-at=2020-01-01T00:00:00Z"}
 	for name, tt := range map[string]struct {
 		file       string

@@ -23,7 +23,7 @@ func writeLoadReport(t *testing.T, keptUp bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rest := 0.01
+	rest := 0.01 // cores when idle, so the claims take 2.1 s − 0.1 s of CPU
 	r := loadreport.Report{Version: loadreport.Version, Scenario: *s, Server: loadreport.Server{Store: "embedded", Cores: 2, Rest: &rest}}
 	r.Stages = []loadreport.Stage{{
 		Name: "one", Seconds: 10, KeptUp: keptUp,
@@ -66,7 +66,7 @@ func TestPlanCapacityValidatesFlagsAndSizesADeployment(t *testing.T) {
 		{"--from " + file + " --peak 100 --retention 1d", exit.OK, "(--clients) was not given", ""},
 		{"--from " + file + " --peak 100 --retention 1d --clients -1", exit.Usage, "", "--clients: -1"},
 		// The default average is a third of the peak. Records stay for 24 h: the retention (23 h,
-		// or twice the window) and one hour of grace.
+		// or twice the window) and one hour of grace. That is 10,000 / 3 × 86,400 records ("keys").
 		{"--from " + file + " --peak 10000 --retention 23h", exit.OK, "288000000 keys", ""},
 		{"--from " + file + " --peak 10000 --window 11h30m", exit.OK, "288000000 keys", ""},
 		{"--from " + file + " --peak 10000 --retention 23h --store postgresql -o markdown", exit.OK, "| servers | 2 × 4 vCPU", ""},
@@ -86,6 +86,7 @@ func TestPlanCapacityJSONAndYAMLAgree(t *testing.T) {
 	if err := json.Unmarshal([]byte(runInProcess(append(args, "json")...).Stdout), &fromJSON); err != nil {
 		t.Fatal(err)
 	}
+	// The report has 2,000 store calls (Trips) for 100,000 claims, so 10,000 claims a second need 200 IOPS.
 	if fromJSON.Replicas != 1 || fromJSON.IOPS != 200 || fromJSON.Demand.Peak != 10_000 || len(fromJSON.Sections) < 4 {
 		t.Errorf("plan = %+v, want 1 replica, 200 IOPS, a peak of 10000 and at least 4 sections", fromJSON)
 	}

@@ -17,7 +17,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
 
-// fakePlans returns one fixed plan and records the last request.
+// fakePlans returns one fixed plan and records the last request. A plan recommends a redelivery window
+// and a retention for a consumer, from the delays of the redeliveries that the server has seen.
 type fakePlans struct {
 	warifuv1connect.UnimplementedPlanServiceHandler
 	lastRequest atomic.Pointer[warifuv1.PlanRetentionRequest]
@@ -54,6 +55,7 @@ func TestPlanRetentionPrintsTheServersRecommendation(t *testing.T) {
 	t.Parallel()
 	f, plans := newFakeWithPlans(t)
 	got := f.run("plan", "retention", "orders", "--tenant", "shop", "--upstream-window", "1d")
+	// Each line shows fields of the fake's plan. A pair of durations is the current and the recommended value.
 	for _, line := range []string{
 		"verdict LENGTHEN because", "redelivery window 4h 5h", "retention 8h 10h", "redeliveries 7 since 2026-11-30T12:00:00Z, counted by all servers",
 		"99.9 % within 1h", "longest delay 5h", "after the window 1", "too old 2", "too old by up to 1h", "too old (earlier limit) 3", "under 2s 6", "longer 1", "note: mind this",
@@ -75,6 +77,7 @@ func TestPlanRetentionPrintsTheServersRecommendation(t *testing.T) {
 func TestPlanRetentionExplainsMissingDataAndErrors(t *testing.T) {
 	t.Parallel()
 	f, plans := newFakeWithPlans(t)
+	// Without Shared, only one server's counts are known.
 	plans.plan.Redeliveries.Shared, plans.plan.Declared = false, false
 	f.run("plan", "retention", "orders").Want(t, exit.OK, "by this server since it started", "")
 	plans.plan.Redeliveries = nil

@@ -67,6 +67,8 @@ func TestSlowListPrintsTheSameAsAQuickOne(t *testing.T) {
 	}
 }
 
+// A list prints early if it is slow or exceeds 10,000 rows. If it then fails, the error has a
+// --resume-from flag that continues it. The event IDs count up from 100000.
 func TestFailedListResumesWithoutGapOrRepeat(t *testing.T) {
 	t.Parallel()
 	id := regexp.MustCompile(`1\d{5}`)

@@ -23,7 +23,8 @@ type writerFunc func([]byte) (int, error)
 
 func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
 
-// SIGTERM arrives while the first page is being written. Raise stands in for the process's exit.
+// SIGTERM arrives while the first page is being written. That page has heldRowsMax rows, so the list prints
+// it at once. Raise stands in for the process's exit.
 func TestInterruptedListFinishesItsPageAndPrintsAResumeToken(t *testing.T) {
 	t.Parallel()
 	var stderr bytes.Buffer

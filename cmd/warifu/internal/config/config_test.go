@@ -74,6 +74,7 @@ func TestFileEnvironmentAndFlagsParseValuesAlike(t *testing.T) {
 		{"store_isolation", "READ_COMMITTED", func(c *Config) bool { return c.Isolation == "read committed" }},
 		{"metrics_listen", "", func(c *Config) bool { return c.MetricsListen == "" }},
 	} {
+		// Each value is given unquoted and quoted in the file, as a variable with a stray CR, and as a flag.
 		s := Setting{Key: c.key}
 		for _, in := range []struct {
 			yaml          string

@@ -19,6 +19,8 @@ func secretFile(t *testing.T, text string) string {
 	return path
 }
 
+// The store is a database URL, a file that holds one (store_file), or the embedded store ("pebble") in
+// the data directory. Flags override variables, which override the YAML file.
 func TestStoreTargetComesFromTheHighestPrioritySource(t *testing.T) {
 	t.Parallel()
 	const db, other = "postgres://u:pw@h/x", "cockroach://u@h/y"
@@ -36,8 +38,8 @@ func TestStoreTargetComesFromTheHighestPrioritySource(t *testing.T) {
 		{"variable", "", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
 		{"flag", "", nil, []string{"--store", db}, Target{URL: db}, "./warifu-data"},
 		{"secret file", "", []string{"WARIFU_STORE_FILE=" + file}, nil, Target{URL: other, file: file}, "./warifu-data"},
-		{"later store wins over earlier secret file", "store_file: " + file + "\n", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
-		{"later secret file wins over earlier store", "store: " + db + "\n", nil, []string{"--store-file", file}, Target{URL: other, file: file}, "./warifu-data"},
+		{"store in a variable overrides store_file in the file", "store_file: " + file + "\n", []string{"WARIFU_STORE=" + db}, nil, Target{URL: db}, "./warifu-data"},
+		{"store_file in a flag overrides store in the file", "store: " + db + "\n", nil, []string{"--store-file", file}, Target{URL: other, file: file}, "./warifu-data"},
 		{"an empty variable is ignored", "store: " + db + "\n", []string{"WARIFU_STORE_FILE="}, nil, Target{URL: db}, "./warifu-data"},
 		{"pebble", "", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
 		{"pebble and the same data", "data: ./p\n", nil, []string{"--store", "pebble:p"}, Target{Dir: "p"}, "p"},
@@ -91,13 +93,13 @@ func TestInvalidStoreSettingsAreRejectedWithoutThePassword(t *testing.T) {
 		{"DataDiffersFromPebbleDirectory", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data (d)"}},
 		{"ExplicitDefaultDataWithSQLStore", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"set only one"}},
 		{
-			"Bounds", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
+			"EveryValueOutOfRange", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
 				"store_acquire_timeout: 0s\nstore_lock_timeout: 0s\non_history_loss: ignore\nfilter: maybe\nfilter_memory: 1KiB\n", nil,
 			[]string{"store_conns", "store_sweep_conns", "store_isolation", "store_timeout", "store_connect_timeout", "store_acquire_timeout", "store_lock_timeout", "on_history_loss", "filter:", "filter_memory"},
 		},
 		{"NotANumber", "", []string{"WARIFU_STORE_CONNS=many"}, []string{`"many" is not a whole number`}},
-		{"LittleMemory", "memory_limit: 100MiB\n", nil, []string{"memory_limit", "128 MiB"}},
-		{"NoUnit", "filter_memory: 64\n", nil, []string{"filter_memory", "1 MiB"}},
+		{"MemoryLimitTooLow", "memory_limit: 100MiB\n", nil, []string{"memory_limit", "128 MiB"}},
+		{"SizeWithoutUnitIsTooFewBytes", "filter_memory: 64\n", nil, []string{"filter_memory", "1 MiB"}},
 		{"TooLarge", "filter_memory: 99999999999GiB\n", nil, []string{"filter_memory"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -58,6 +58,7 @@ func TestBackupDirListsWholeCorruptAndUnfinishedBackups(t *testing.T) {
 		return byName
 	}
 	got := list()
+	// Of is the time of the backed-up state, and Unended marks an unfinished backup.
 	if len(got) != 3 || !got[whole].Whole || got[whole].Bytes == 0 || got[whole].Of.IsZero() ||
 		got[corrupt] != (backup.Made{Name: corrupt}) || got[unfinished] != (backup.Made{Name: unfinished, Unended: true}) {
 		t.Errorf("backups = %+v, want one whole with a size and time, one corrupt and one unfinished", got)

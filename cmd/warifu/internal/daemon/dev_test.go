@@ -12,12 +12,15 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// seed creates the tenant, keys and consumers of `warifu dev` at each start. The model is an in-memory
+// registry, the part of the store that holds them.
 func TestSeedCreatesLoadTestConsumersAndKeepsLaterEdits(t *testing.T) {
 	t.Parallel()
 	_, team := tenant.NewKey("dev")
 	_, operator := tenant.NewKey("dev")
 	model := storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)
-	// Each consumer is listed as "name[labels] hold sliding retired version".
+	// Each consumer is listed as "name[labels] hold sliding retired version": its two policy flags, whether
+	// it was deleted, and its row version. A row that cannot be decoded is listed by its reference.
 	seedAndList := func() (seen []string) {
 		if err := seed(t.Context(), model, team, operator); err != nil {
 			t.Fatal(err)

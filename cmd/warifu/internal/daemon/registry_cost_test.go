@@ -27,8 +27,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// population is what a registry holds before the changes. Its rows are spread evenly
-// over the tenants, and most changes go to the first tenant.
+// population is what a registry holds before the changes. The registry is the part of the store with
+// tenants, consumers, keys and findings (problems recorded for an operator). The rows are spread
+// evenly over the tenants, and most changes go to the first tenant.
 type population struct {
 	name                               string
 	tenants, consumers, keys, findings int
@@ -84,8 +85,9 @@ const (
 	costRatioMax = 2
 )
 
+// An admin change may allocate at most twice as much as with an empty registry.
 // The test is not parallel, because it reads the allocations of the whole process.
-func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
+func TestChangeAllocatesAtMostTwiceAsMuchInALargeRegistry(t *testing.T) {
 	const samples = 11
 	allocated := func(p population) map[string]uint64 {
 		s, medians := serveEmbedded(t, p), map[string]uint64{}

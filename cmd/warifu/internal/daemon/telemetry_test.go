@@ -40,7 +40,7 @@ func TestOTelVariablesEnableDisableOrRejectTracing(t *testing.T) {
 	const endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4318"
 	for _, c := range []struct {
 		environ string
-		on      bool
+		on      bool // whether tracing must be enabled
 		wantErr string
 	}{
 		{"", false, ""},

@@ -19,6 +19,7 @@ func TestReplicationCheckFlagsAsyncAndMissingStandbys(t *testing.T) {
 		statusFail: {{StandbyNames: "*"}},
 	} {
 		for _, d := range cases {
+			// The second result is the replication check.
 			if got := checkDurability(d)[1]; got.Status != want {
 				t.Errorf("%+v: %+v, want %s", d, got, want)
 			}
@@ -26,15 +27,16 @@ func TestReplicationCheckFlagsAsyncAndMissingStandbys(t *testing.T) {
 	}
 }
 
-// A wide index scan is only a warning while the table is nearly empty. A PostgreSQL full table
-// scan always fails.
+// `warifu doctor` checks the query plan of each SQL statement. A wide index scan reads beyond the
+// requested keys, and is only a warning while the table is nearly empty. A PostgreSQL full table
+// scan always fails. SmallScans are CockroachDB's full scans of tables with very few rows.
 func TestPlanCheckFailsOnScansUnlessTheTableIsSmall(t *testing.T) {
 	t.Parallel()
 	good, wide := sqlstore.Plan{Statement: "get"}, sqlstore.Plan{Statement: "renew", WideScans: []string{"claims_expiry_idx"}}
 	full := sqlstore.Plan{Statement: "list", FullScans: []string{"claims"}}
 	for _, c := range []struct {
 		name  string
-		bytes int64
+		bytes int64 // size of the claims table, or -1 if unknown
 		plans []sqlstore.Plan
 		want  []string // status and check of each
 	}{
@@ -66,7 +68,7 @@ func TestDatabaseChecksFlagSkewConnectionLimitsAndNoTLS(t *testing.T) {
 		}
 	}
 	// Max is the database's limit, and Server is what one Warifu server needs. The detail has the
-	// number of servers that can be added.
+	// number of servers that can be added: (Max − InUse + 1) / Server, where 1 is doctor's own connection.
 	for _, c := range []struct {
 		c              sqlstore.Connections
 		status, detail string

@@ -45,6 +45,8 @@ func saveSampleReport(t *testing.T, change func(*loadreport.Report)) string {
 	return name
 }
 
+// The sample report has the stages warm-up, steady, ramp 1 and ramp 2. In steady, a claim takes 25 µs of
+// server CPU. The costlier report takes 50% more, has another commit, and renames ramp 1.
 func TestCompareShowsChangesAndFailsAboveTheLimit(t *testing.T) {
 	t.Parallel()
 	baseline := saveSampleReport(t, func(*loadreport.Report) {})
@@ -63,7 +65,7 @@ func TestCompareShowsChangesAndFailsAboveTheLimit(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		args       []string
-		code       int
+		code       int // 1 is a regression, and 2 a usage error
 		wantOutput []string
 	}{
 		{"identical reports", []string{baseline, baseline, "--fail-above", "1%"}, 0, []string{"steady", "intended_p99", "+0 %", "same", "violations: 0 in A, 0 in B", "Results vary between runs"}},

@@ -10,7 +10,8 @@ import (
 	loadreport "github.com/warifu/warifu/loadtest/report"
 )
 
-// savePartialReport writes the sample report as that of one of two processes.
+// savePartialReport writes the sample load test report as that of one of two processes. Its second
+// stage offers 2,000 claims a second, and its scenario has 3 thresholds.
 func savePartialReport(t *testing.T, process int) string {
 	t.Helper()
 	return saveSampleReport(t, func(r *loadreport.Report) {
@@ -29,10 +30,10 @@ func TestMergeCombinesOneReportPerProcessOrWritesNothing(t *testing.T) {
 		code       int
 		wantOutput string
 	}{
-		"both processes":     {[]string{a, b}, exit.OK, "All thresholds were met (3)"},
-		"same process twice": {[]string{a, a}, exit.Usage, "two reports are from process 0; nothing was written"},
-		"already merged":     {[]string{a, whole}, exit.Usage, "already merged"},
-		"missing file":       {[]string{a, b + "x"}, exit.Usage, "no such file"},
+		"both processes":        {[]string{a, b}, exit.OK, "All thresholds were met (3)"},
+		"same process twice":    {[]string{a, a}, exit.Usage, "two reports are from process 0; nothing was written"},
+		"report of a whole run": {[]string{a, whole}, exit.Usage, "already merged"},
+		"missing file":          {[]string{a, b + "x"}, exit.Usage, "no such file"},
 	} {
 		out := filepath.Join(dir, name)
 		var stdout, stderr bytes.Buffer

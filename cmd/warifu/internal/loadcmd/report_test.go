@@ -16,6 +16,10 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
+// The expected figures come from reporttest.Sample, a passing load test whose server keeps up with
+// 3,000 claims a second (the knee) but not 6,000. Intended latency counts from a claim's scheduled
+// start, and service latency from when it was sent. An unstarted claim was never sent.
+
 func TestPublishPrintsASummaryAndWritesJSONAndHTML(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -35,10 +39,10 @@ func TestPublishPrintsASummaryAndWritesJSONAndHTML(t *testing.T) {
 			for range 12 {
 				r.ViolationsFirst = append(r.ViolationsFirst, loadreport.Violation{Rule: "one winner", EventID: "bad\x1b[2J", What: "two grants"})
 			}
-		}, errNotPassed, []string{"VIOLATED GUARANTEE", "one winner", "two grants", "and 2 more", `\x1b`}},
+		}, errNotPassed, []string{"VIOLATED GUARANTEE", "one winner", "two grants", "and 2 more", `\x1b`}}, // the summary lists 10 of the 12
 		{"errors, and a busy generator", func(r *loadreport.Report) {
 			r.Stages[1].Streams[0].Errors = map[string]int64{"unavailable": 7}
-			r.Stages[1].Costs.GeneratorCPU = 33
+			r.Stages[1].Costs.GeneratorCPU = 33 // CPU seconds in a 10 s stage
 			r.Faults[0].Recovered = nil
 		}, nil, []string{"errors: unavailable 7", "generator-bound", "headroom: steady: the generator used 3.30 of 4 cores", "did not recover"}},
 	} {

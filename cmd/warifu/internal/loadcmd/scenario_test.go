@@ -38,6 +38,7 @@ func TestBuiltInScenariosNeedNoCheckout(t *testing.T) {
 	}
 }
 
+// "steady" and "spike" are built-in scenarios. A file of that name takes precedence, but not a directory.
 func TestOnlyAFileHidesABuiltInScenario(t *testing.T) {
 	t.Chdir(t.TempDir())
 	own := "name: own\nstreams: [{name: a}]\nstages: [{name: s, for: 1s, rate: 10}]\n"

@@ -15,7 +15,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// stallingReader takes longer than outputTimeout for its first bytes.
+// stallingReader stands for a slow consumer of the command's output. Its first bytes take longer than
+// outputTimeout, which limits the wait for output after the command exits.
 type stallingReader struct {
 	stall sync.Once
 	got   bytes.Buffer

@@ -47,6 +47,8 @@ func TestParkedEventCommandsWorkOnPostgres(t *testing.T) {
 	checkListRetryAndDiscard(t, "pgx", url, url)
 }
 
+// checkListRetryAndDiscard runs the commands on parked events, which an outbox relay no longer retries
+// until an operator acts. The steps share one table.
 func checkListRetryAndDiscard(t *testing.T, driver, dsn, url string) {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
@@ -67,7 +69,7 @@ func checkListRetryAndDiscard(t *testing.T, driver, dsn, url string) {
 		code   int
 		prints string
 	}{
-		{"list", exit.OK, "--after e199"},
+		{"list", exit.OK, "--after e199"}, // a page has 100 events
 		{"list --topic t6", exit.OK, "e609"},
 		{"list --after e608 --output json", exit.OK, `"error": "denied"`},
 		{"list --limit 0", exit.Usage, "--limit"},
@@ -77,9 +79,9 @@ func checkListRetryAndDiscard(t *testing.T, driver, dsn, url string) {
 		{"discard --all --topic= --yes", exit.Usage, "--topic"},
 		{"discard --all", exit.Declined, "510"},
 		{"retry absent e100 e100", exit.NotFound, "retried 1 of 2"},
-		{"discard e100 --yes", exit.NotFound, "discarded 0 of 1"},
+		{"discard e100 --yes", exit.NotFound, "discarded 0 of 1"}, // e100 is no longer parked
 		{"discard --topic t6 --yes", exit.OK, "discarded 10 of 10"},
-		{"retry --all", exit.OK, "retried 499 of 499"},
+		{"retry --all", exit.OK, "retried 499 of 499"}, // 510 − 1 retried − 10 discarded
 		{"list --output json", exit.OK, "[]"},
 	} {
 		if code, out := run(t, append(strings.Fields(step.args), "--database-file", file)...); code != step.code || !strings.Contains(out, step.prints) {

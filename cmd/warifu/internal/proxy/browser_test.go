@@ -40,6 +40,8 @@ func TestChromiumReadsErrorsAndReplays(t *testing.T) {
 		must(t, err)
 		return m.Wrap(next)
 	}
+	// The page calls the proxy and three orders of CORS and idempotency middleware. It also calls a proxy
+	// whose service does not allow its origin ("blocked"), and the first proxy after its service has stopped.
 	proxy := newProxyFixture(t, fixtureOptions{freshConnections: true}, allowOrigin(page.URL, app))
 	query := url.Values{"api": {proxy.url}, "closed": {newProxyFixture(t, fixtureOptions{}, allowOrigin(shopOrigin, app)).url}}
 	for _, h := range []http.Handler{cors(idempotent(nil, app)), idempotent(nil, cors(app)), idempotent(cors, cors(app))} {

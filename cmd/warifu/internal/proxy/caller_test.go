@@ -18,6 +18,10 @@ import (
 	"time"
 )
 
+// The proxy keeps each caller's idempotency keys apart, and a route's principal_* setting identifies the
+// caller. keyHeader is always the same key. The last argument of wantResponseAndRuns counts the requests
+// that have reached the service, so an unchanged count with a 200 is a replay.
+
 const jwtSecret = "0123456789abcdef0123456789abcdef"
 
 var base64URL = base64.RawURLEncoding.EncodeToString
@@ -59,6 +63,7 @@ func TestJWTCallerSurvivesARefresh(t *testing.T) {
 	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "alice", -time.Hour)), "401 token-invalid", 1)
 	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "alice", 2*time.Hour)), "200 ok", 1)
 	r.wantResponseAndRuns(pay("/pay", bearer(jwtSecret, "bob", time.Hour)), "200 ok", 2)
+	// A wrong secret, issuer, audience or algorithm is rejected.
 	for path, secret := range map[string]string{"/pay": "wrong", "/issuer": jwtSecret, "/audience": jwtSecret, "/algorithm": jwtSecret + jwtSecret} {
 		r.wantResponseAndRuns(pay(path, bearer(secret, "alice", time.Hour)), "401 token-invalid", 2)
 	}
@@ -105,6 +110,7 @@ func TestAddingAJWTClaimKeepsKeysThroughPrevious(t *testing.T) {
 	r.wantResponseAndRuns(r.send("POST /done", "x", keyHeader, tokenForOrg("acme")), "200 ok", 1)
 	_, slow := r.startRequest("POST /slow", "x", keyHeader, tokenForOrg("acme"))
 	<-started
+	// The identity gains the org claim while a request is in flight. Old keys still match, and new ones are per organization.
 	r.reload("routes: [{path: /, previous: {principal_jwt: &jwt " + jwt + "}, principal_jwt: {<<: *jwt, claims: [sub, org]}}]")
 	during := r.send("POST /slow", "x", keyHeader, tokenForOrg("acme"))
 	close(proceed)
@@ -188,10 +194,12 @@ func TestPreviousSettingsKeepStoredKeys(t *testing.T) {
 	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 1)
 	r.reload("routes: [{path: /, principal_cookie: sid, previous: {principal_header: Authorization, scope_headers: [Host], trailing_slash: append}}]")
 	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 1)
+	// Without "previous", the stored key is not found and the request runs again.
 	r.reload("routes: [{path: /, principal_cookie: sid}]")
 	r.wantResponseAndRuns(r.send("POST /pay", "x", keyHeader, asAlice, "Cookie: sid=a"), "200 ok", 2)
 }
 
+// These redirects release the key, so the request that follows them runs. Only "/thanks" is replayed.
 func TestLoginAndTrailingSlashRedirectsAreNotStored(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, retry_redirects: [/login/], trailing_slash: append}]"}, func(w http.ResponseWriter, r *http.Request) {

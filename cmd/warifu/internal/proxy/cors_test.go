@@ -55,7 +55,7 @@ func (r *proxyFixture) sendAndGetAllowOrigin(target, body string, headers ...str
 }
 
 // The proxy sends its own preflight, because the browser's may have gone through another proxy.
-// Preflights count as runs of the service.
+// The last argument of wantResponseAndRuns counts all requests to the service, including preflights.
 func TestProxyErrorsAndReplaysUseTheServicesCORSPolicy(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
@@ -68,6 +68,8 @@ func TestProxyErrorsAndReplaysUseTheServicesCORSPolicy(t *testing.T) {
 		allowOrigin(shopOrigin, respondOK)(w, r)
 	})
 	const rest = keyHeader + "\r\n" + asAlice + "\r\nCookie: s=1\r\nX-Forwarded-Proto: https"
+	// The first request has no Origin. Reusing its key with another body (422) makes the proxy send a
+	// preflight, whose result it caches for that origin.
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "x", rest), "200 ", 1)
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "y", rest, fromShop), "422 "+shopOrigin, 2)
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay?n=1", "x", rest, fromShop), "200 "+shopOrigin, 2)
@@ -80,6 +82,7 @@ func TestProxySendsNoPreflightThatABrowserWouldNot(t *testing.T) {
 	r := newProxyFixture(t, fixtureOptions{routes: `routes:
   - {path: /hook, webhook: github, secret_files: [` + writeFile(t, "secret") + `]}
   - {path: /pay, require_key: true}`}, allowOrigin(shopOrigin, respondOK))
+	// A webhook, a same-origin request and a simple request need no preflight. A JSON request does.
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /hook", "x", keyHeader, fromShop), "403 ", 0)
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", keyHeader, "Origin: http://shop.example"), "403 ", 0)
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", keyHeader, fromShop, "Sec-Fetch-Site: same-origin"), "403 ", 0)
@@ -87,7 +90,7 @@ func TestProxySendsNoPreflightThatABrowserWouldNot(t *testing.T) {
 	r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "x", fromShop, "Content-Type: application/json"), "400 "+shopOrigin, 1)
 }
 
-func TestServiceResponsesGetNoCORSHeaders(t *testing.T) {
+func TestProxyAddsNoCORSHeadersToTheServicesResponses(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{}, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodOptions {
@@ -106,11 +109,14 @@ func TestCachedCORSPolicyExpiresUnlessTheServiceIsDown(t *testing.T) {
 		current, _ := app.Load().(http.HandlerFunc)
 		current(w, r)
 	}, func(r *virtualFixture) {
+		// The proxy learns the policy from a browser's preflight. Its own 403 is for the missing credentials.
 		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("OPTIONS /pay", "", fromShop, "Access-Control-Request-Method: POST"), "200 "+shopOrigin, 1)
 		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 "+shopOrigin, 1)
+		// The cached policy has expired, but the service hangs, so the proxy keeps using it.
 		time.Sleep(time.Hour)
 		app.Store(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 "+shopOrigin, 2)
+		// The service responds again, and no longer allows the origin.
 		app.Store(allowOrigin("https://new.example", respondOK))
 		r.wantResponseAndRuns(r.sendAndGetAllowOrigin("POST /pay", "", keyHeader, fromShop), "403 ", 3)
 	})

@@ -8,6 +8,9 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// Under HOLD, a request whose lease expires without an outcome is in doubt: it waits for an operator,
+// who looks it up by its idempotency key. omit_key keeps a route's keys out of the store. The last
+// argument of wantResponseAndRuns counts the requests that have reached the service.
 func TestRequestInDoubtIsFoundByItsKeyWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)

@@ -166,6 +166,7 @@ func TestCallersDoNotShareResponses(t *testing.T) {
 	r.wantResponseAndRuns(r.send("POST /orders", "x"), "200 ", 3)
 }
 
+// The service responds with each Warifu header or trailer that it receives, as "NAME:LENGTH".
 func TestOnlyTheProxySetsTheFence(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{}, respond(func(r *http.Request) string {
@@ -260,6 +261,7 @@ func TestUpstreamTimeoutLeavesTheOutcomeUnknown(t *testing.T) {
 	r.wantResponseAndRuns(r.send("POST /orders", "", keyHeader, asAlice), "409 in-flight", 1)
 }
 
+// By default a request with a key is rejected. A consumer that fails open gets it, marked as unprotected.
 func TestStoreOutageRejectsOrForwardsByFailurePolicy(t *testing.T) {
 	t.Parallel()
 	app := respond(func(r *http.Request) string { return r.Header.Get(headerUnprotected) + r.Header.Get(headerFence) })
@@ -277,7 +279,9 @@ func TestLargeBodyGets413BeforeItEnds(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{}, respondOK)
 	r.wantResponseAndRuns(r.send("POST /orders", "", keyHeader, asAlice, "Content-Length: 1000000000"), "413 body-too-large", 0)
+	// The chunk announces 1 GiB (0x40000000), and the proxy's limit is 1 KiB.
 	r.wantResponseAndRuns(r.send("POST /orders", "40000000\r\n"+strings.Repeat("x", 1<<10+1), keyHeader, asAlice, "Transfer-Encoding: chunked"), "413 body-too-large", 0)
+	// A request without a key is not buffered, so it has no limit.
 	r.wantResponseAndRuns(r.send("POST /orders", strings.Repeat("x", 1<<12)), "200 ok", 1)
 }
 
@@ -348,6 +352,7 @@ func TestRoutesApplyToEverySpellingOfAPath(t *testing.T) {
   - {path: /shops/*/orders, require_key: true, methods: [put]}
   - {path: /uploads, pass_through: true}
 `}, respondOK)
+	// Every spelling reaches the webhook route, which rejects the missing signature.
 	for _, path := range []string{"/hooks/github", "/hooks/github/", "//hooks/GitHub", "/hooks/%67ithub", "/a/../hooks/github", "/hooks;v=1/github"} {
 		r.wantResponseAndRuns(r.send("POST "+path, "{}", "X-GitHub-Delivery: 1"), "403 caller-unknown", 0)
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// In observe mode the proxy forwards every request, and only counts what it would have decided. The
+// service responds with the event ID, and wantResponseAndRuns counts the requests that reach it.
 func TestObserveModeForwardsDuplicatesAndRecordsForLater(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
@@ -28,7 +30,7 @@ func TestObserveModeForwardsDuplicatesAndRecordsForLater(t *testing.T) {
 	awaitCounted("duplicate")
 	r.wantResponseAndRuns(r.send("POST /orders", "y", keyHeader, asAlice), first, 3)
 	awaitCounted("mismatch")
-	r.wantResponseAndRuns(r.send("POST /orders", "x", asAlice), "200 ", 4)
+	r.wantResponseAndRuns(r.send("POST /orders", "x", asAlice), "200 ", 4) // without the required key
 	awaitCounted("unusable")
 
 	// An enforcing proxy replays what the observing one recorded.

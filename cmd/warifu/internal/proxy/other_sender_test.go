@@ -22,7 +22,8 @@ const (
 
 // webhookFixture is a proxy with a "webhook: other" route, for a sender whose signature the service
 // checks itself. The header X-Delay slows the service, and X-Status makes it fail. A success returns
-// the number of its effect. A duplicate with a different body gets an empty 200.
+// the number of its effect. A duplicate with a different body gets an empty 200. The last argument of
+// wantResponseAndRuns counts the requests that have reached the service.
 type webhookFixture struct {
 	*virtualFixture
 	effects atomic.Int32
@@ -79,6 +80,8 @@ func TestARefusedDeliveryRunsOnceTheServiceIsRepaired(t *testing.T) {
 	}
 }
 
+// The unsigned deliveries are forgeries that use the real event's ID. They must not use up its attempts,
+// or leave it waiting for an operator under the hold policy.
 func TestARefusedForgeryDoesNotBlockTheRealDelivery(t *testing.T) {
 	t.Parallel()
 	for name, policy := range map[string]warifutest.Policy{"hold": {Hold: true}, "one attempt": {AttemptsMax: 1}} {
@@ -121,6 +124,8 @@ func TestAChangedRedeliveryDoesNotRunBesideASlowFirstTry(t *testing.T) {
 	})
 }
 
+// After a failure with an unknown outcome, the lease expires. Hold then leaves the event in doubt, for an
+// operator to resolve. The default policy runs it again.
 func TestThePolicyDecidesAnUnknownOutcomeEvenIfTheBodyChanges(t *testing.T) {
 	t.Parallel()
 	for _, status := range []string{"500", "drop"} {
@@ -163,6 +168,7 @@ func TestARedeliveryDuringTheFirstRunDoesNotRun(t *testing.T) {
 
 func TestTheFingerprintDecidesWhichRedeliveryGetsTheReply(t *testing.T) {
 	t.Parallel()
+	// Each row maps a fingerprint setting to the response for a body with an extra field.
 	for settings, other := range map[string]string{"fingerprint: json, ignore_fields: [/try]": "200 ", "fingerprint: id_only": "200 effect 1"} {
 		runWebhookFixture(t, warifutest.Policy{}, byID+", "+settings, func(s *webhookFixture) {
 			s.wantResponseAndRuns(s.post(`{"id":"1","try":1}`, signed), "200 effect 1", 1)
@@ -196,6 +202,7 @@ func TestARequestWithoutAnIDPassesOnlyIfTheRouteAllowsIt(t *testing.T) {
 		s.wantResponseAndRuns(s.send("GET /hook?challenge=1", "", signed), "200 effect 4", 4)
 		s.wantResponseAndRuns(s.post(`{"id":"1","id":"2"}`, signed), "400 key-invalid", 4)
 	})
+	// A sender whose signature the proxy verifies always needs an ID.
 	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /, webhook: github, require_key: false, secret_files: [" + writeFile(t, "secret") + "]}]"}, respondOK)
 	_, signature, _ := strings.Cut(githubHeaders("1", "{}"), "\r\n")
 	r.wantResponseAndRuns(r.send("POST /hook", "{}", signature), "400 key-missing", 0)
@@ -214,6 +221,7 @@ func TestAnOrdinaryRouteTakesItsKeyFromAForm(t *testing.T) {
 	}
 }
 
+// A route's "previous" settings let the proxy find keys that it stored under those settings.
 func TestARouteKeepsItsRecordsWhenItBecomesAWebhook(t *testing.T) {
 	t.Parallel()
 	r := newProxyFixture(t, fixtureOptions{routes: "routes: [{path: /hook, single_caller: true, key_pointer: /id}]"}, respondOK)

@@ -12,7 +12,8 @@ import (
 )
 
 // The outage starts a second into the request and outlasts its 30 s lease, or nearly so. The client
-// retries throughout.
+// retries throughout. The policies differ in whether an expired lease allows another attempt (REGRANT)
+// or not (HOLD), and whether requests pass during an outage (FAIL_OPEN). Under each, the service runs once.
 func TestSlowRequestRunsOnceDespiteAStoreOutage(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
@@ -43,6 +44,7 @@ func TestSlowRequestRunsOnceDespiteAStoreOutage(t *testing.T) {
 	}
 }
 
+// Connecting takes 4 s, and the 2 s lease cannot be extended. The service must see no request.
 func TestRequestIsNotSentAfterItsLeaseIsLost(t *testing.T) {
 	t.Parallel()
 	slowDial := func(c *Config) {
@@ -53,7 +55,7 @@ func TestRequestIsNotSentAfterItsLeaseIsLost(t *testing.T) {
 		}
 	}
 	runOnVirtualTime(t, warifutest.Policy{Lease: 2 * time.Second}, slowDial, respondOK, func(r *virtualFixture) {
-		r.warifu.Unavailable(1000, warifutest.CallExtend)
+		r.warifu.Unavailable(1000, warifutest.CallExtend) // the next 1,000 calls fail
 		got := r.pay()
 		time.Sleep(5 * time.Second)
 		r.wantResponseAndRuns(got, "502 upstream-unreachable", 0)

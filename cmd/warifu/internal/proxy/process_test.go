@@ -127,6 +127,8 @@ func wantText(t *testing.T, got, want string) {
 	}
 }
 
+// When the dead proxy's lease expires, REGRANT runs the request again with a higher fencing token. HOLD
+// leaves it in doubt, for an operator to resolve. A third proxy gives the same response.
 func TestRequestOfAKilledProxyIsRetriedOrHeldByPolicy(t *testing.T) {
 	t.Parallel()
 	for policy, want := range map[string]struct {
@@ -189,7 +191,9 @@ func TestShutdownFinishesRequests(t *testing.T) {
 	}
 }
 
-func TestShutdownDuringAnOutageCompletesLate(t *testing.T) {
+// The Warifu server is frozen until the proxy has lost the lease and begun to shut down. The response
+// must still be stored, so that a new proxy replays it.
+func TestShutdownStoresAResponseOnceTheServerIsBack(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)
 	app, fences, proceed := gatedApp(t)
@@ -251,7 +255,7 @@ func TestShutdownTimeoutIsAFailure(t *testing.T) {
 	app, fences, _ := gatedApp(t)
 	p := in.startProxy(app, "--shutdown-timeout", "100ms")
 	_, response := startPayment(t, p, fences)
-	p.MustAwaitOutput(t, "(terminationGracePeriodSeconds)")
+	p.MustAwaitOutput(t, "(terminationGracePeriodSeconds)") // a warning that the request has outlasted the timeout
 	p.MustSignal(t, syscall.SIGTERM)
 	wantText(t, <-response, "cut")
 	if code := p.MustAwaitExit(t); code != 1 {

@@ -48,6 +48,8 @@ func TestSIGHUPReloadsRoutes(t *testing.T) {
 		p.MustSignal(t, syscall.SIGHUP)
 		p.MustAwaitOutput(t, log)
 	}
+	// At first /pay passes through. After the reload it needs a JWT, and other paths still use the cookie.
+	// The last argument counts the requests that have reached the service.
 	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader), "200 ok", 1)
 	reload("routes: [{path: /pay, principal_jwt: {issuer: idp, audience: shop, secret_files: ["+secret+"]}}]", "(applied the routes)")
 	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader), "401 token-invalid", 1)
@@ -78,7 +80,8 @@ func TestReloadKeepsUnchangedMiddleware(t *testing.T) {
 	}
 }
 
-// "previous" looks up old keys, which needs the read scope. The rejected reload keeps the old route.
+// A route's "previous" settings look up old keys, which needs the read scope. The rejected reload keeps
+// the old route, so the request succeeds.
 func TestReloadRejectsPreviousWithoutTheReadScope(t *testing.T) {
 	t.Parallel()
 	in := newInstallation(t)

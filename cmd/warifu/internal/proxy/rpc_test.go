@@ -28,9 +28,11 @@ func TestConnectIsDeduplicatedAndGRPCWebIsRefused(t *testing.T) {
 		}
 		return "ok"
 	}
+	// Protobuf may encode the map in any order, yet all 20 calls are one request: the service runs once.
 	for range 20 {
 		r.wantResponseAndRuns(pay("k1"), "ok", 1)
 	}
+	// gRPC-Web is rejected with a key, and passes through without one.
 	r.wantResponseAndRuns(pay("k2", connect.WithGRPCWeb()), "unimplemented", 1)
 	r.wantResponseAndRuns(pay("", connect.WithGRPCWeb()), "ok", 2)
 }

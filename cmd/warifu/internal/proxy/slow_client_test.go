@@ -41,6 +41,8 @@ func (r *virtualFixture) download(interval time.Duration) bool {
 	return true
 }
 
+// The proxy waits for a client for 150 s in total, half of its upstream timeout. A download has 32
+// intervals, so it takes 448 s at 14 s each and 96 s at 3 s each. In every case the service runs once.
 func TestSlowClientCannotPreventTheCompletion(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -33,6 +33,7 @@ func TestConnectionClosedBeforeTheFirstByteReleasesTheKey(t *testing.T) {
 		return conn
 	}
 	runOnVirtualTime(t, warifutest.Policy{}, func(c *Config) { wrapConns(c, closeFirst) }, respondOK, func(r *virtualFixture) {
+		// The last argument counts the requests that have reached the service.
 		r.wantResponseAndRuns(r.pay(), "502 upstream-unreachable", 0)
 		r.wantResponseAndRuns(r.pay(), "200 ok", 1)
 	})
@@ -55,10 +56,10 @@ func (c *recycledConn) Write(p []byte) (int, error) {
 func TestFreshConnectionsSurviveRecycledWorkers(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		fresh bool
+		fresh bool // whether the proxy opens a new connection for the request
 		want  string
 		runs  int32
-	}{{false, "503 outcome-unknown", 1}, {true, "200 ", 2}} {
+	}{{fresh: false, want: "503 outcome-unknown", runs: 1}, {fresh: true, want: "200 ", runs: 2}} {
 		runOnVirtualTime(t, warifutest.Policy{}, func(config *Config) {
 			config.FreshConnections = c.fresh
 			wrapConns(config, func(conn net.Conn) net.Conn { return &recycledConn{Conn: conn} })

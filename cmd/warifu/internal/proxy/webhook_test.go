@@ -19,6 +19,8 @@ func githubHeaders(delivery, body string) string {
 	return "X-GitHub-Delivery: " + delivery + "\r\nX-Hub-Signature-256: sha256=" + hex.EncodeToString(sign("secret", body))
 }
 
+// bodyLength is a service that responds with the size of the request's body. The last argument of
+// wantResponseAndRuns counts the requests that have reached it.
 var bodyLength = respond(func(r *http.Request) string {
 	n, _ := io.Copy(io.Discard, r.Body)
 	return strconv.FormatInt(n, 10)
@@ -30,10 +32,12 @@ func TestGitHubWebhookIsVerifiedPerHookAndAllows25MiB(t *testing.T) {
 	r, p := in.startProxyFixture(t, bodyLength, "--routes", writeFile(t, "routes: [{path: /hook, webhook: github, secret_files: ["+writeFile(t, "secret")+"]}]"))
 	p.MustAwaitOutput(t, `("route":"/hook".*warifu consumers put orders)`) // the default retention is too short
 
+	// The same delivery ID runs once for each hook.
 	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 1)
 	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 8"), "200 2", 2)
 	r.wantResponseAndRuns(r.send("POST /hook", "{}", githubHeaders("1", "{}"), "X-GitHub-Hook-ID: 7"), "200 2", 2)
 
+	// A webhook may have 25 MiB (26,214,400 bytes). Other routes keep the default of 1 MiB.
 	large := strings.Repeat("x", 25<<20)
 	r.wantResponseAndRuns(r.send("POST /hook", large, githubHeaders("2", large)), "200 26214400", 3)
 	r.wantResponseAndRuns(r.send("POST /pay", "", keyHeader, asAlice, "Content-Length: 1100000"), "413 body-too-large", 3)

@@ -17,6 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// `warifu keys bootstrap` writes the first platform admin key directly to the registry, the part of
+// the store that holds tenants and keys. It holds a registry lease as a lock while it does so.
+
 // lostReplyRegistry applies every change, but reports an unknown outcome for the first lostReplies.
 type lostReplyRegistry struct {
 	registry.Registry
@@ -64,6 +67,7 @@ func TestBootstrapReturnsTheKeyIfReleasingTheLockFails(t *testing.T) {
 	if err != nil || !strings.Contains(stderr.String(), "warning: could not release the bootstrap lock") {
 		t.Fatalf("error = %v, stderr %q; want success with a warning about the lock", err, stderr.String())
 	}
+	// The registry must hold exactly 1 key, this one, audited with the reason "r".
 	clitest.WantBootstrapped(t, reg, 1, clitest.BootstrapKey{Key: text, ID: key.ID, Scopes: key.Scopes}, "r")
 }
 

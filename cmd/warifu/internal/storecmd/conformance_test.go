@@ -17,6 +17,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// `warifu conformance` runs the store's test suite on a scratch database, checks the query plans, and
+// reports the named SQL statements that the suite never executed. It empties its tables afterwards.
+
 func TestConformanceCleansUpAfterItsContextIsCanceled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")
@@ -115,7 +118,8 @@ func TestConformanceNamesStatementsThatDidNotRun(t *testing.T) {
 	if err := reportCoverage(&out, s.cfg.Coverage, sqlstore.Postgres); !errors.Is(err, storagetest.ErrFailed) {
 		t.Errorf("reporting coverage: error = %v, want ErrFailed", err)
 	}
-	// release was sent, but it timed out on the lock.
+	// Each row maps a statement to whether the report must list it as not run. release was sent, but it
+	// timed out on the lock.
 	for name, want := range map[string]bool{"copy/write_claims": true, "sweep_scan": true, "registry_load": true, "release": true, "clock": false, "locked": false} {
 		if strings.Contains(out.String(), " "+name+",") != want {
 			t.Errorf("%s: want named = %v in %s", name, want, &out)

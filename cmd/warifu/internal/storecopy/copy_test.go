@@ -18,6 +18,10 @@ import (
 	"github.com/warifu/warifu/storage/transfer"
 )
 
+// A copy moves a whole store, and records its progress in a mark in each store so that it can resume.
+// It locks the target and then the source against servers, imports batches, verifies both, raises the
+// target's fencing tokens (Advance), marks the source Sent, and unlocks the target.
+
 func wantError(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
@@ -37,7 +41,8 @@ func TestCopyTransfersAllDataAndLocksTheSource(t *testing.T) {
 		from.fill(t, transfer.BatchItems)
 		want := from.contents(t)
 		result := must(runCopy(t, from, to))
-		// fill adds 8 records in special states to the completed ones.
+		// fill adds 8 records in special states to the completed ones. Its registry has 6 rows (a tenant, a
+		// deleted tenant, a consumer, a key, a finding and a job), and 2 + 200 audit entries.
 		if v := result.Verified; v.Records != transfer.BatchItems+8 || v.RegistryRows != 6 || v.AuditEntries != 202 || v.KeyUses != 1 || v.Notes != 1 ||
 			v.ActivityRows <= transfer.BatchItems {
 			t.Errorf("verified = %+v, want the counts of everything that fill stored", v)
@@ -53,6 +58,9 @@ func TestCopyTransfersAllDataAndLocksTheSource(t *testing.T) {
 	})
 }
 
+// wantRegistryIndexes checks that the copied registry (tenants, keys and audit log) still recognizes a
+// resent change and enforces unique names and increasing IDs. fill applied 2 changes, and created
+// tenant 1 ("shop") and the now deleted tenant 9 ("gone").
 func wantRegistryIndexes(t *testing.T, r registry.Registry) {
 	t.Helper()
 	ctx := t.Context()
@@ -79,6 +87,8 @@ func wantRegistryIndexes(t *testing.T, r registry.Registry) {
 	}
 }
 
+// wantRecordIndexes checks that the copied records are found by state, by expired lease and by expiry.
+// fill named each special record after its state.
 func wantRecordIndexes(t *testing.T, s serverStore, p *testStore) {
 	t.Helper()
 	ctx := t.Context()
@@ -94,6 +104,7 @@ func wantRecordIndexes(t *testing.T, s serverStore, p *testStore) {
 	for shard := range must(s.Stats(ctx)).Shards {
 		overdue += len(must(s.Lapsed(ctx, storage.LapseStep{Shard: shard, Limit: 10})).Records)
 	}
+	// After 100 hours, the sweep keeps only the 2 records that wait for an operator: "in doubt" and "overdue".
 	p.clock.Advance(100 * time.Hour)
 	if swept := sweep(ctx, s); overdue != 1 || swept != transfer.BatchItems+6 {
 		t.Errorf("the lease monitor found %d records and the sweep deleted %d, want 1 and all but 2", overdue, swept)
@@ -333,6 +344,7 @@ func TestCopyThatFailsAPreconditionLocksNeitherStore(t *testing.T) {
 	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		wantCopyError(t, from, to, ErrSourceEmpty)
 		from.fill(t, 1)
+		// One registry lease is enough to make the target non-empty.
 		to.withServerStore(t, func(s serverStore) {
 			_, _, err := s.Registry().Lease(t.Context(), "sweep/0", "stopped", time.Second)
 			check(t, err)
@@ -350,6 +362,8 @@ func TestCopyThatFailsAPreconditionLocksNeitherStore(t *testing.T) {
 	})
 }
 
+// A server writes a heartbeat note to its store. One whose heartbeat is stale is silent, and blocks the
+// copy unless IgnoreSilentServers is set.
 func TestCopyRefusesRunningServers(t *testing.T) {
 	t.Parallel()
 	from, to := newTestStore(t, "sql"), newTestStore(t, "sql")
@@ -371,7 +385,8 @@ func TestCopyRefusesRunningServers(t *testing.T) {
 	must(runCopy(t, from, to, ignoreSilent))
 }
 
-func TestReopenAbandonsTheCopy(t *testing.T) {
+// Reopen unlocks the source of an unfinished or finished copy, after a confirmation.
+func TestReopenUnlocksTheSourceAndCancelsTheCopy(t *testing.T) {
 	t.Parallel()
 	forEachDriverPair(t, func(t *testing.T, from, to *testStore) { //nolint:thelper // a subtest
 		reopen := func(p *testStore, confirmErr error) error {
@@ -379,6 +394,7 @@ func TestReopenAbandonsTheCopy(t *testing.T) {
 		}
 		from.fill(t, 1)
 		want, other := from.contents(t), newTestStore(t, "embedded")
+		// While the copy is unfinished, neither store can start another, and the target cannot be reopened.
 		wantCopyError(t, from, to, errKilled, killAfter(3))
 		wantCopyError(t, from, other, ErrSourceLocked)
 		wantCopyError(t, to, other, ErrUnfinished)
@@ -389,6 +405,7 @@ func TestReopenAbandonsTheCopy(t *testing.T) {
 		if from.IsSQL() {
 			wantError(t, migrateUp(t.Context(), from.URL), storage.ErrCopyLock)
 		}
+		// Once the source is reopened, the copy cannot resume, but a new one to another store works.
 		check(t, reopen(from, nil))
 		from.wantContents(t, want)
 		wantCopyError(t, from, to, ErrTargetNotEmpty)

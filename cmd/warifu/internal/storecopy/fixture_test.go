@@ -208,6 +208,8 @@ func addCompleted(ctx context.Context, s serverStore, prefix string, n, size int
 
 // addEveryState stores records in every state, and with every optional field.
 func addEveryState(ctx context.Context, s serverStore, clock *storagetest.Clock) {
+	// end completes or releases a grant. held claims under the HOLD policy, so that an expired lease
+	// puts the event in doubt instead of allowing a takeover.
 	end := func(r claim.Record, kind claim.TransitionKind, c *claim.Completion) claim.Record {
 		return onlyRecord(s.Transition(ctx, []claim.Transition{{Kind: kind, Key: r.Key, Attempt: r.AttemptID, Fence: r.Fence, Completion: c}}))
 	}
@@ -236,7 +238,8 @@ func addEveryState(ctx context.Context, s serverStore, clock *storagetest.Clock)
 	swap(claim.TakeOver, expired, new(request("taken over")))
 }
 
-// firstChange creates two tenants and one row of every other kind.
+// firstChange creates two tenants and one row of every other kind in the registry, the part of the
+// store that holds configuration and the audit log.
 var firstChange = registry.Change{
 	ID: registry.ID{1},
 	Tenants: []registry.Write[registry.Tenant]{
@@ -269,7 +272,7 @@ func addRegistry(t testing.TB, r registry.Registry, clock *storagetest.Clock) {
 
 var activityTenants = []claim.TenantID{activity.Installation, 1, 2}
 
-// addActivity stores about n rows with binary keys.
+// addActivity stores about n rows with binary keys in the activity store, which holds traffic statistics.
 func addActivity(ctx context.Context, s activity.Store, n int) {
 	for _, tenant := range activityTenants {
 		b := activity.Batch{Tenant: tenant, Guard: activity.Row{Key: "guard", Value: make([]byte, activity.ValueBytesMax)}}

@@ -51,6 +51,8 @@ func eachLeaf(v reflect.Value, path string, changed func(path string)) {
 	changed(path)
 }
 
+// A copy is verified by comparing the summaries of both stores. Cursor and Fraction are only the
+// position in the source, so the checksum leaves them out.
 func TestChecksumCoversEveryField(t *testing.T) {
 	t.Parallel()
 	var b transfer.Batch
@@ -69,7 +71,7 @@ func TestSummaryIgnoresOrderAndNanoseconds(t *testing.T) {
 	a, b := claim.Record{Fence: 1}, claim.Record{Fence: 2}
 	x, y := registry.Note{Name: "x"}, registry.Note{Name: "y"}
 	want := summaryOf(&transfer.Batch{Records: []claim.Record{a, b}, Notes: []registry.Note{x, y}})
-	a.Policy.Window++ // a database drops it
+	a.Policy.Window++ // one nanosecond, which a database drops
 	if got := summaryOf(&transfer.Batch{Records: []claim.Record{b, a}, Notes: []registry.Note{y, x}}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 )
 
+// A Task is a long command. It catches a signal, prints advice on how to resume, and raises the signal again.
 func TestSignalWaitsUpTo5sForAnUninterruptibleStep(t *testing.T) {
 	// Each row maps a step's duration to the delay before the signal is raised again.
 	for step, want := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 5 * time.Second} {

@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/internal/progress"
 )
 
+// Progress starts after 2 s. The interval then doubles up to 8 s, which gives lines at 2, 6, 14 and 22 s.
+// The last argument of Start is advice for a user who interrupts the task.
 func TestOnlyASlowTaskPrintsProgress(t *testing.T) {
 	t.Parallel()
 	for duration, want := range map[time.Duration]string{

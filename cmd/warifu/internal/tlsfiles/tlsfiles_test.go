@@ -61,7 +61,8 @@ func (r *tlsFixture) countInLog(text string) int {
 
 func (r *tlsFixture) logger() *slog.Logger { return slog.New(slog.NewTextHandler(r, nil)) }
 
-// newTLSFixture writes a server certificate with the common name "first".
+// newTLSFixture writes a server certificate with the common name "first". With a clientCA, the
+// server also requires client certificates.
 func newTLSFixture(t *testing.T, clientCA *clitest.Authority) *tlsFixture {
 	t.Helper()
 	r := &tlsFixture{t: t, ca: clitest.NewAuthority(t), time: clitest.CertStart}
@@ -201,6 +202,7 @@ func TestReloadUsesNewCertificatesAndIgnoresBrokenOnes(t *testing.T) {
 			t.Errorf("broken pair %d: %d errors logged, want %d", i, n, i+1)
 		}
 	}
+	// A missing key file also keeps the certificate in use, and a valid pair then replaces it.
 	if err := os.Remove(r.files.Key); err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +227,7 @@ func TestUnusableFilesAreRejectedAtStartup(t *testing.T) {
 		},
 		"expired": func(r *tlsFixture) string {
 			r.writePair(r.ca.Issue("x", -time.Second))
-			return "expired at 2026-01-02T03:04:04Z"
+			return "expired at 2026-01-02T03:04:04Z" // a second before the fake clock's start
 		},
 		"too early":      func(r *tlsFixture) string { r.advance(-2 * time.Hour); return "not valid before" },
 		"no CA file":     func(r *tlsFixture) string { r.files.ClientCA = r.files.Key + ".gone"; return r.files.ClientCA },
@@ -250,7 +252,7 @@ func TestExpiringCertificateIsLoggedOnceAndStaysInUse(t *testing.T) {
 	r.start()
 	for _, step := range []struct {
 		advance time.Duration
-		lines   int
+		lines   int // warnings logged so far
 	}{{0, 0}, {24*time.Hour - reloadInterval, 0}, {reloadInterval, 1}, {24 * time.Hour, 1}} {
 		r.advance(step.advance)
 		r.wantServerCert(r.client(nil), "short")
@@ -325,6 +327,7 @@ func TestClientRejectsUntrustedServersAndUnusableFiles(t *testing.T) {
 	old := Server{Cert: r.files.Cert + ".old", Key: r.files.Key + ".old"}
 	r.write(old.Cert, cert)
 	r.write(old.Key, key)
+	// The keys are the text that each error must contain.
 	for want, files := range map[string]Client{
 		"both":               {Cert: r.files.Cert},
 		"no PEM certificate": {CA: r.files.Key},
