@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+// The watchdog cancels a handler's context after handlerTimeout. If the handler still has not returned
+// stallTimeout later, the health endpoint fails until it does.
 func TestHungHandlerIsCanceledAndThenFailsTheHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -26,7 +28,7 @@ func TestHungHandlerIsCanceledAndThenFailsTheHealthCheck(t *testing.T) {
 		time.Sleep(handlerTimeout)
 		expect(http.StatusOK)
 		if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			t.Errorf("the handler's context has error %v", ctx.Err())
+			t.Errorf("the handler's context has error %v, want DeadlineExceeded", ctx.Err())
 		}
 		time.Sleep(stallTimeout)
 		expect(http.StatusServiceUnavailable)

@@ -18,7 +18,7 @@ var apiExceptions = map[string]string{}
 // versionChange starts apidiff's message about the SDK's Version, which each release changes.
 const versionChange = "Warifu/sdk/go.Version: value changed"
 
-func TestGoAPI(t *testing.T) {
+func TestGoAPIIsCompatibleWithTheRelease(t *testing.T) {
 	t.Parallel()
 	breaks := apiBreaks(t, released.dir, current.dir)
 	for _, adapter := range released.adapters(t) {
@@ -72,9 +72,9 @@ func loadAPI(t *testing.T, dir string) *types.Package {
 	return m.merged
 }
 
-// TestAPIBreaks checks the comparison itself: a type that moves behind an alias is
+// This checks the comparison itself: a type that moves behind an alias is
 // accepted, and its fields and methods are still compared.
-func TestAPIBreaks(t *testing.T) {
+func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 	t.Parallel()
 	const (
 		store = "package store\n"
@@ -95,6 +95,7 @@ func TestAPIBreaks(t *testing.T) {
 		return dir
 	}
 	old := write(t, store+item+box+open, impl+"func Private() {}\n")
+	// Each row has the new source of both packages, and the name that a break must mention ("" for no break).
 	for _, tc := range []struct{ name, store, impl, broken string }{
 		{"moved type", alias, impl + item, ""},
 		{"moved type loses a field", alias, impl + strings.Replace(item, "Next", "next", 1), "Item.Next"},

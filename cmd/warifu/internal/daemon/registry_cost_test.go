@@ -27,8 +27,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// population is what a registry holds before the changes. Its rows are spread evenly
-// over the tenants, and most changes go to the first tenant.
+// population is what a registry holds before the changes. The registry is the part of the store with
+// tenants, consumers, keys and findings (problems recorded for an operator). The rows are spread
+// evenly over the tenants, and most changes go to the first tenant.
 type population struct {
 	name                               string
 	tenants, consumers, keys, findings int
@@ -44,7 +45,7 @@ var (
 	}
 )
 
-// adminChanges returns each kind of change as a function of a number that no earlier call had.
+// adminChanges returns a function for each kind of change. Each call needs a new n.
 func adminChanges(s *embeddedServer) map[string]func(n int) {
 	const change = `"change":{"reason":"r"}`
 	return map[string]func(int){
@@ -80,12 +81,13 @@ var versionField = regexp.MustCompile(`"version":\s*"(\d+)"`)
 
 const (
 	// keyTenants share the new keys, so that none reaches its limit.
-	keyTenants = 20
-	costMax    = 2
+	keyTenants   = 20
+	costRatioMax = 2
 )
 
+// An admin change may allocate at most twice as much as with an empty registry.
 // The test is not parallel, because it reads the allocations of the whole process.
-func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
+func TestChangeAllocatesAtMostTwiceAsMuchInALargeRegistry(t *testing.T) {
 	const samples = 11
 	allocated := func(p population) map[string]uint64 {
 		s, medians := serveEmbedded(t, p), map[string]uint64{}
@@ -109,8 +111,8 @@ func TestAChangeAllocatesLittleMoreInALargeRegistry(t *testing.T) {
 	empty := allocated(emptyRegistry)
 	for _, p := range populations[1:] {
 		for kind, bytes := range allocated(p) {
-			if t.Logf("%s, %s: %d bytes, %d if empty", p.name, kind, bytes, empty[kind]); bytes > costMax*empty[kind] {
-				t.Errorf("with %s, a change of a %s allocates more than %d times as much", p.name, kind, costMax)
+			if t.Logf("%s, %s: %d bytes, %d if empty", p.name, kind, bytes, empty[kind]); bytes > costRatioMax*empty[kind] {
+				t.Errorf("with %s, a change of a %s allocates more than %d times as much", p.name, kind, costRatioMax)
 			}
 		}
 	}
@@ -186,11 +188,11 @@ func serveEmbedded(tb testing.TB, p population) *embeddedServer {
 		noError(tb, s.registry.PutNote(tb.Context(), fmt.Sprint("earlier/", n), nil, time.Hour))
 	}
 	ctx, cancel := context.WithCancel(tb.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- Serve(ctx, sys, cfg, listener, store) }()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- Serve(ctx, sys, cfg, listener, store) }()
 	s.stop = func() {
 		cancel()
-		noError(tb, <-ended)
+		noError(tb, <-serveErr)
 		noError(tb, store.Close())
 	}
 	s.call("TenantAdminService/PutConsumer", `{"tenant":"t1","name":"named","change":{"reason":"r"}}`)

@@ -15,7 +15,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// stallingReader takes longer than outputTimeout for its first bytes.
+// stallingReader stands for a slow consumer of the command's output. Its first bytes take longer than
+// outputTimeout, which limits the wait for output after the command exits.
 type stallingReader struct {
 	stall sync.Once
 	got   bytes.Buffer
@@ -57,10 +58,12 @@ func TestBackgroundProcessCanWriteAfterTheOutputTimeout(t *testing.T) {
 		return len(status) > 0
 	})
 	if string(status) != "0\n" || string(r.stdout.kept) != "first\n" {
-		t.Errorf("its writes ended with status %q, and the stored output is %q", status, r.stdout.kept)
+		t.Errorf("the background writes exited with %q and the stored output is %q, want 0 and only the first line", status, r.stdout.kept)
 	}
 }
 
+// The process that discards late output must not keep an inherited descriptor open, such as a lock.
+// If it did, reading the lock pipe would time out instead of reaching EOF.
 func TestOutputDiscarderHoldsNoInheritedDescriptor(t *testing.T) {
 	output, outputWriter, err := os.Pipe()
 	if err != nil {
