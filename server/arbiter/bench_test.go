@@ -16,11 +16,11 @@ import (
 // measure is the arbiter.
 type nullStore struct {
 	storage.Store
-	found  []storage.Found // reused, where only one sender asks; nil: made anew
-	commit time.Duration   // what a call costs at least
+	found  []storage.Found // reused if set, which is safe only with one sender
+	commit time.Duration   // minimum duration of a call
 }
 
-func (s *nullStore) room(n int) []storage.Found {
+func (s *nullStore) resultBuffer(n int) []storage.Found {
 	if s.found == nil {
 		return make([]storage.Found, n)
 	}
@@ -28,7 +28,7 @@ func (s *nullStore) room(n int) []storage.Found {
 }
 
 func (s *nullStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	found := s.room(len(reqs))
+	found := s.resultBuffer(len(reqs))
 	for i := range reqs {
 		r := &found[i].Record
 		r.Key, r.State, r.AttemptID, r.Attempt, r.Fence = reqs[i].Key, claim.InProgress, reqs[i].Attempt, 1, 1
@@ -41,16 +41,15 @@ func (s *nullStore) InsertOrGet(_ context.Context, reqs []claim.Request) ([]stor
 }
 
 func (s *nullStore) Transition(_ context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	found := s.room(len(ts))
+	found := s.resultBuffer(len(ts))
 	for i := range ts {
 		found[i].Applied, found[i].Record.Key, found[i].Record.State = true, ts[i].Key, claim.Completed
 	}
 	return found, nil
 }
 
-// alone is an arbiter with one sender, whose store reuses its answers: what is
-// allocated then is the arbiter's.
-func alone(b *testing.B) *Arbiter {
+// singleSenderArbiter uses a store that reuses its results, so every allocation is the arbiter's.
+func singleSenderArbiter(b *testing.B) *Arbiter {
 	b.Helper()
 	return benchArbiter(b, Config{Senders: 1, Store: &nullStore{found: make([]storage.Found, claim.BatchItemsMax)}})
 }
@@ -86,12 +85,11 @@ func benchRequests(n int) []claim.Request {
 	return reqs
 }
 
-// BenchmarkArbiterBatch is the arbiter's cost per item of batches as large as
-// they get, one caller after the other and two at once.
+// BenchmarkArbiterBatch measures the cost per item of full batches.
 func BenchmarkArbiterBatch(b *testing.B) {
 	for _, callers := range []int{1, 2, 4} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
-			a := alone(b)
+			a := singleSenderArbiter(b)
 			b.ReportAllocs()
 			var wg sync.WaitGroup
 			var left atomic.Int64
@@ -101,7 +99,7 @@ func BenchmarkArbiterBatch(b *testing.B) {
 					reqs := benchRequests(claim.BatchItemsMax)
 					for left.Add(-claim.BatchItemsMax) > -claim.BatchItemsMax {
 						if got := a.Claim(b.Context(), reqs); got[7].Decision != claim.Granted {
-							b.Error(got[7])
+							b.Errorf("result = %+v, want a grant", got[7])
 						}
 					}
 				})
@@ -111,9 +109,9 @@ func BenchmarkArbiterBatch(b *testing.B) {
 	}
 }
 
-// BenchmarkArbiterJoined is the cost per item when callers of 50 share batches.
+// BenchmarkArbiterJoined measures the cost per item when calls of 50 items share batches.
 func BenchmarkArbiterJoined(b *testing.B) {
-	a := alone(b)
+	a := singleSenderArbiter(b)
 	b.ReportAllocs()
 	var wg sync.WaitGroup
 	var left atomic.Int64
@@ -128,24 +126,24 @@ func BenchmarkArbiterJoined(b *testing.B) {
 	}
 	wg.Wait()
 	b.StopTimer()
-	reportSize(b, a.Stats().Claims)
+	reportBatchSize(b, a.Stats().Claims)
 }
 
-// BenchmarkArbiterUnary is the cost of a single claim among n callers; on disk
-// a commit takes a while, and callers share them.
+// BenchmarkArbiterUnary measures the cost of a single claim. With a slow commit,
+// concurrent callers share store calls.
 func BenchmarkArbiterUnary(b *testing.B) {
 	for _, commit := range []time.Duration{0, time.Millisecond} {
 		for _, callers := range []int{1, 64} {
 			b.Run(fmt.Sprintf("callers=%d/commit=%v", callers, commit), func(b *testing.B) {
 				a := benchArbiter(b, Config{Store: &nullStore{commit: commit}})
-				unary(b, a, callers)
-				reportSize(b, a.Stats().Claims)
+				runUnaryClaims(b, a, callers)
+				reportBatchSize(b, a.Stats().Claims)
 			})
 		}
 	}
 }
 
-func unary(b *testing.B, a *Arbiter, callers int) {
+func runUnaryClaims(b *testing.B, a *Arbiter, callers int) {
 	b.Helper()
 	b.ReportAllocs()
 	var wg sync.WaitGroup
@@ -158,7 +156,7 @@ func unary(b *testing.B, a *Arbiter, callers int) {
 			req := benchRequests(callers)[i]
 			for left.Add(-1) >= 0 {
 				if got := a.ClaimOne(ctx, req); got.Decision != claim.Granted {
-					b.Error(got)
+					b.Errorf("result = %+v, want a grant", got)
 				}
 			}
 		})
@@ -167,9 +165,9 @@ func unary(b *testing.B, a *Arbiter, callers int) {
 	b.StopTimer()
 }
 
-// BenchmarkArbiterTransition is the cost per item of full batches.
+// BenchmarkArbiterTransition measures the cost per item of full batches of completions.
 func BenchmarkArbiterTransition(b *testing.B) {
-	a := alone(b)
+	a := singleSenderArbiter(b)
 	ts := make([]claim.Transition, claim.BatchItemsMax)
 	for i, r := range benchRequests(len(ts)) {
 		ts[i] = claim.Transition{Kind: claim.Complete, Key: r.Key, Attempt: r.Attempt, Completion: &claim.Completion{}}
@@ -177,12 +175,12 @@ func BenchmarkArbiterTransition(b *testing.B) {
 	b.ReportAllocs()
 	for n := b.N; n > 0; n -= len(ts) {
 		if got := a.Transition(b.Context(), ts); got[3].Status != claim.OK {
-			b.Fatal(got[3])
+			b.Fatalf("result = %+v, want OK", got[3])
 		}
 	}
 }
 
-func reportSize(b *testing.B, s LaneStats) {
+func reportBatchSize(b *testing.B, s LaneStats) {
 	b.Helper()
 	b.ReportMetric(float64(s.Items)/float64(max(1, s.Batches)), "items/batch")
 }

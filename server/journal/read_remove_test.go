@@ -14,47 +14,44 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
-// TestFront: the oldest file's entries come with their places, batches or not,
-// and are ended and removed as one.
-func TestFront(t *testing.T) {
+// End closes the current file. Front returns the oldest file, however its entries were batched.
+func TestFrontReturnsTheOldestFileWithItsCursors(t *testing.T) {
 	t.Parallel()
 	var absent *Journal
 	if f, err := absent.Front(); f != nil || err != nil {
-		t.Errorf("absent: %v, %v", f, err)
+		t.Errorf("nil journal: Front = %v, %v, want nil, nil", f, err)
 	}
 	if err := absent.End(); !errors.Is(err, ErrBroken) {
-		t.Errorf("absent: %v", err)
+		t.Errorf("nil journal: End = %v, want ErrBroken", err)
 	}
 	j := openOn(t, disktest.New())
 	if f, err := j.Front(); f != nil || err != nil {
-		t.Errorf("empty: %v, %v", f, err)
+		t.Errorf("empty journal: Front = %v, %v, want nil, nil", f, err)
 	}
-	fill(t, j, 0, 1)
+	appendEach(t, j, 0, 1)
 	if err := j.Append(t.Context(), entries(1, 4)); err != nil {
 		t.Fatal(err)
 	}
 	if err := j.End(); err != nil {
 		t.Fatal(err)
 	}
-	fill(t, j, 4, 5)
+	appendEach(t, j, 4, 5)
 	f, err := j.Front()
 	if err != nil || !f.Ended || len(f.Records) != 4 || f.ID == [16]byte{} {
-		t.Fatalf("%+v, %v", f, err)
+		t.Fatalf("Front = %+v, %v, want an ended file with an ID and 4 records", f, err)
 	}
 	for i, r := range f.Records {
-		if number(&r.Entry) != i || r.Cursor != Cursor(i)+1 {
-			t.Errorf("record %d is entry %d at %d", i, number(&r.Entry), r.Cursor)
+		if entryNumber(&r.Entry) != i || r.Cursor != Cursor(i)+1 {
+			t.Errorf("record %d is entry %d at cursor %d, want entry %d at %d", i, entryNumber(&r.Entry), r.Cursor, i, i+1)
 		}
 	}
 	if err := j.Remove(f.Records[3].Cursor); err != nil {
 		t.Fatal(err)
 	}
-	wantNumbers(t, j, 4, 5)
+	wantEntryRange(t, j, 4, 5)
 }
 
-// TestInsideBatch: reading goes on behind any entry, also in the middle of what
-// was appended at once.
-func TestInsideBatch(t *testing.T) {
+func TestReadingResumesInTheMiddleOfABatch(t *testing.T) {
 	t.Parallel()
 	j := openOn(t, disktest.New())
 	for _, b := range [][2]int{{0, 3}, {3, 4}, {4, 7}} {
@@ -63,26 +60,24 @@ func TestInsideBatch(t *testing.T) {
 		}
 	}
 	for after := range 8 {
-		got := all(t, j, Cursor(after))
-		if len(got) != 7-after || (len(got) > 0 && (number(&got[0].Entry) != after || got[0].Cursor != Cursor(after)+1)) {
-			t.Errorf("behind %d: %v", after, got)
+		got := readAll(t, j, Cursor(after))
+		if len(got) != 7-after || (len(got) > 0 && (entryNumber(&got[0].Entry) != after || got[0].Cursor != Cursor(after)+1)) {
+			t.Errorf("records after cursor %d = %v, want the last %d", after, got, 7-after)
 		}
 	}
 }
 
-// TestUndecodable: what was written by something else is damage: at the start,
-// and when a running journal reads it.
-func TestUndecodable(t *testing.T) {
+func TestUndecodableBatchIsReportedAsCorruptOnReadAndOpen(t *testing.T) {
 	t.Parallel()
 	whole, err := encode(entries(0, 2), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, b := range map[string]filelog.Batch{
-		"short":      {Body: whole.Body[:len(whole.Body)-1], Count: 2},
-		"long":       {Body: append(append([]byte{}, whole.Body...), 0), Count: 2},
-		"fewer":      {Body: whole.Body, Count: 3},
-		"no entries": {Body: []byte{0xff}, Count: 1},
+		"truncated":   {Body: whole.Body[:len(whole.Body)-1], Count: 2},
+		"extra byte":  {Body: append(append([]byte{}, whole.Body...), 0), Count: 2},
+		"wrong count": {Body: whole.Body, Count: 3},
+		"garbage":     {Body: []byte{0xff}, Count: 1},
 	} {
 		fsys := disktest.New()
 		j := openOn(t, fsys)
@@ -94,30 +89,31 @@ func TestUndecodable(t *testing.T) {
 			last = err
 		}
 		if _, err := j.Front(); !errors.Is(err, ErrDamaged) || !errors.Is(last, ErrDamaged) {
-			t.Errorf("%s: read: %v, %v", name, last, err)
+			t.Errorf("%s: All yielded %v and Front returned %v, want ErrDamaged from both", name, last, err)
 		}
 		if err := j.Close(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := tryOpen(fsys); !errors.Is(err, ErrDamaged) {
-			t.Errorf("%s: open: %v", name, err)
+			t.Errorf("%s: open = %v, want ErrDamaged", name, err)
 		}
 	}
 }
 
-// goldenName is a file that was written before the log was a package of its own.
+// goldenName is a journal file that an earlier version wrote.
 const goldenName = "00000000000000000001.journal"
 
-// golden is what it holds: four entries in three appends, and the mark of Close.
-func golden() [][]Entry {
+// goldenBatches returns the golden file's four entries in three appends. The file
+// also ends with the marker that Close writes.
+func goldenBatches() [][]Entry {
 	bare := entry(3)
 	bare.Digests, bare.KeyID, bare.RequestID = nil, "", ""
 	return [][]Entry{{entry(0)}, {largestEntry(), entry(2)}, {bare}}
 }
 
-// TestGolden: files of earlier versions are read, and the same appends make the
-// same bytes but for the random nonce and the checksums over it.
-func TestGolden(t *testing.T) {
+// An old file is still readable, and the same appends produce the same bytes,
+// except for the random nonce and the checksums that cover it.
+func TestFileFormatMatchesTheGoldenFile(t *testing.T) {
 	t.Parallel()
 	want, err := os.ReadFile(filepath.Join("testdata", goldenName))
 	if err != nil {
@@ -126,31 +122,31 @@ func TestGolden(t *testing.T) {
 	old := openOn(t, disktest.FromImage(map[string][]byte{goldenName: want}))
 	fsys := disktest.New()
 	j := openOn(t, fsys)
-	var held []Entry
-	for _, b := range golden() {
-		held = append(held, b...)
+	var appended []Entry
+	for _, b := range goldenBatches() {
+		appended = append(appended, b...)
 		if err := j.Append(t.Context(), b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i, r := range all(t, old, 0) {
-		if diff := cmp.Diff(held[i], r.Entry); diff != "" || r.Cursor != Cursor(i)+1 {
-			t.Errorf("entry %d at %d: %s", i, r.Cursor, diff)
+	for i, r := range readAll(t, old, 0) {
+		if diff := cmp.Diff(appended[i], r.Entry); diff != "" || r.Cursor != Cursor(i)+1 {
+			t.Errorf("entry %d has cursor %d (want the index plus 1) and diff (-want +got):\n%s", i, r.Cursor, diff)
 		}
 	}
-	if n := old.Stats().Entries; n != uint64(len(held)) {
-		t.Errorf("%d entries, want %d", n, len(held))
+	if n := old.Stats().Entries; n != uint64(len(appended)) {
+		t.Errorf("%d entries, want %d", n, len(appended))
 	}
 	if err := j.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if got := fsys.Image()[goldenName]; !bytes.Equal(withoutNonce(got), withoutNonce(want)) {
-		t.Errorf("other bytes:\n%x\nwant\n%x", got, want)
+		t.Errorf("file bytes:\n%x\nwant\n%x", got, want)
 	}
 }
 
-// withoutNonce clears what differs from file to file: in the header of 32 bytes,
-// and in that of 40 bytes before every body.
+// withoutNonce zeroes the nonce and the checksums in the 32-byte file header and in
+// each 40-byte batch header.
 func withoutNonce(b []byte) []byte {
 	b = bytes.Clone(b)
 	clear(b[4:8])

@@ -31,7 +31,7 @@ func tryOpen(fsys disk.FS, edit ...func(*Config)) (*Journal, error) {
 	return New(cfg)
 }
 
-// open closes the journal when the test ends; again is no harm.
+// openOn opens a journal and closes it when the test ends. Closing it earlier is harmless.
 func openOn(t testing.TB, fsys disk.FS, edit ...func(*Config)) *Journal {
 	t.Helper()
 	j, err := tryOpen(fsys, edit...)
@@ -42,7 +42,7 @@ func openOn(t testing.TB, fsys disk.FS, edit ...func(*Config)) *Journal {
 	return j
 }
 
-// entry is the n-th one: its attempt says which it is.
+// entry returns test entry number n. entryNumber recovers n from its attempt ID.
 func entry(n int) Entry {
 	e := Entry{
 		Time: claim.FromTime(start.Add(time.Duration(n) * time.Second)), Key: claim.Key{Tenant: 7, Consumer: "inventory", EventID: "order-" + string(rune('a'+n%26))},
@@ -60,10 +60,10 @@ func entries(from, to int) (out []Entry) {
 	return out
 }
 
-func number(e *Entry) int { return int(binary.BigEndian.Uint64(e.Attempt[:])) - 1 }
+func entryNumber(e *Entry) int { return int(binary.BigEndian.Uint64(e.Attempt[:])) - 1 }
 
-// fill appends entries one by one.
-func fill(t testing.TB, j *Journal, from, to int) {
+// appendEach appends entries from..to-1, one per call.
+func appendEach(t testing.TB, j *Journal, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
 		if err := j.Append(context.Background(), []Entry{entry(n)}); err != nil {
@@ -72,8 +72,8 @@ func fill(t testing.TB, j *Journal, from, to int) {
 	}
 }
 
-// all returns what the journal holds behind after.
-func all(t testing.TB, j *Journal, after Cursor) (out []Record) {
+// readAll returns the records after the cursor.
+func readAll(t testing.TB, j *Journal, after Cursor) (out []Record) {
 	t.Helper()
 	for r, err := range j.All(after) {
 		if err != nil {
@@ -84,21 +84,21 @@ func all(t testing.TB, j *Journal, after Cursor) (out []Record) {
 	return out
 }
 
-// wantNumbers checks that the journal holds exactly entries from..to-1.
-func wantNumbers(t testing.TB, j *Journal, from, to int) {
+// wantEntryRange checks that the journal holds exactly entries from..to-1.
+func wantEntryRange(t testing.TB, j *Journal, from, to int) {
 	t.Helper()
-	got := all(t, j, 0)
+	got := readAll(t, j, 0)
 	if len(got) != to-from {
 		t.Fatalf("%d entries, want %d", len(got), to-from)
 	}
 	for i := range got {
-		if number(&got[i].Entry) != from+i {
-			t.Fatalf("entry %d is number %d, want %d", i, number(&got[i].Entry), from+i)
+		if entryNumber(&got[i].Entry) != from+i {
+			t.Fatalf("entry %d is number %d, want %d", i, entryNumber(&got[i].Entry), from+i)
 		}
 	}
 }
 
-// logged collects lines.
-type logged struct{ disktest.Lines }
+// logCapture collects the journal's log output.
+type logCapture struct{ disktest.Lines }
 
-func (l *logged) config(c *Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) }
+func (l *logCapture) config(c *Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) }

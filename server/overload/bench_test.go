@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// ceilingOnly is the least that a limiter can be: one counter, no queue, no
-// classes beside a reserve, nothing learnt.
-type ceilingOnly struct {
+// counterLimiter is the baseline for the benchmarks: one counter and a reserve,
+// without queues or an adaptive limit.
+type counterLimiter struct {
 	inFlight atomic.Int64
 	max      int64
 }
 
-func (l *ceilingOnly) enter() bool {
+func (l *counterLimiter) enter() bool {
 	if l.inFlight.Add(1) > l.max-l.max/finishShare {
 		l.inFlight.Add(-1)
 		return false
@@ -20,18 +20,18 @@ func (l *ceilingOnly) enter() bool {
 	return true
 }
 
-// BenchmarkAdmit is one call through the limiter without contention for slots,
-// clock reads included, beside a bare counter.
+// BenchmarkAdmit measures one call through the limiter, including its clock reads,
+// and compares it with a bare counter. Calls do not compete for slots.
 func BenchmarkAdmit(b *testing.B) {
 	b.Run("serial", func(b *testing.B) {
-		l, ctx := newTest(b, 1024), b.Context()
+		l, ctx := newTestLimiter(b, 1024), b.Context()
 		b.ReportAllocs()
 		for b.Loop() {
 			admitOnce(ctx, b, l)
 		}
 	})
 	b.Run("parallel", func(b *testing.B) {
-		l, ctx := newTest(b, 1024), b.Context()
+		l, ctx := newTestLimiter(b, 1024), b.Context()
 		b.ReportAllocs()
 		b.RunParallel(func(pb *testing.PB) {
 			for pb.Next() {
@@ -40,7 +40,7 @@ func BenchmarkAdmit(b *testing.B) {
 		})
 	})
 	b.Run("refused", func(b *testing.B) {
-		l := newTest(b, 1)
+		l := newTestLimiter(b, 1)
 		var held, ticket Ticket
 		if err := l.Enter(&held, Claim); err != nil {
 			b.Fatal(err)
@@ -48,21 +48,21 @@ func BenchmarkAdmit(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			if l.Enter(&ticket, Claim) == nil {
-				b.Fatal("there is room")
+				b.Fatal("Enter succeeded on a full limiter")
 			}
 		}
 	})
 	b.Run("counter/serial", func(b *testing.B) {
-		l := &ceilingOnly{max: 1024}
+		l := &counterLimiter{max: 1024}
 		for b.Loop() {
 			if !l.enter() {
-				b.Fatal("there is no room")
+				b.Fatal("the counter refused a call below its maximum")
 			}
 			l.inFlight.Add(-1)
 		}
 	})
 	b.Run("counter/parallel", func(b *testing.B) {
-		l := &ceilingOnly{max: 1024}
+		l := &counterLimiter{max: 1024}
 		b.RunParallel(func(pb *testing.PB) {
 			for pb.Next() {
 				if l.enter() {
@@ -73,8 +73,8 @@ func BenchmarkAdmit(b *testing.B) {
 	})
 }
 
-// BenchmarkWindow is the work at the end of a full window, ten times a second.
-func BenchmarkWindow(b *testing.B) {
+// The controller closes a full sample window up to ten times a second.
+func BenchmarkFillAndCloseSampleWindow(b *testing.B) {
 	c := NewController(1024)
 	b.ReportAllocs()
 	for b.Loop() {

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// windows runs windows of a controller.
-type windows struct {
+// windowDriver feeds sample windows to a concurrency limit controller.
+type windowDriver struct {
 	*Controller
 	now time.Duration
 }
 
-// pass runs n windows in which calls keep all slots busy.
-func (w *windows) pass(n int, call func()) {
+// runSaturated runs n windows in which calls keep all slots busy.
+func (w *windowDriver) runSaturated(n int, call func()) {
 	for range n {
 		for range windowSamples {
 			w.Admitted(w.Limit())
@@ -23,139 +23,134 @@ func (w *windows) pass(n int, call func()) {
 	}
 }
 
-// know lets the controller see calls while nearly all slots are free.
-func know(ceiling int) *windows {
-	w := &windows{Controller: NewController(ceiling)}
+// newWarmController returns a controller that has learned baseLatency from an idle store.
+func newWarmController(ceiling int) *windowDriver {
+	w := &windowDriver{Controller: NewController(ceiling)}
 	for range windowSamples {
 		w.Admitted(0)
-		w.Answered(Claim, 1, steady)
+		w.Answered(Claim, 1, baseLatency)
 	}
 	w.now = windowMin
 	w.Close(w.now, 0)
 	return w
 }
 
-func (w *windows) answered(took time.Duration) func() {
+func (w *windowDriver) answered(took time.Duration) func() {
 	return func() { w.Answered(Claim, 1, took) }
 }
 
-const steady = 20 * time.Millisecond
+const baseLatency = 20 * time.Millisecond
 
-// TestLimitMoves: what the limit does after 20 windows of each kind of trouble.
-func TestLimitMoves(t *testing.T) {
+// Each row starts at a limit of 100 and runs 20 saturated windows of one kind of call.
+func TestLimitGrowsWhileLatencyIsNormalAndShrinksOtherwise(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		call func(*windows) func()
+		call func(*windowDriver) func()
 		want func(before, after int) bool
 	}{
-		"as usual":             {func(w *windows) func() { return w.answered(steady) }, func(before, after int) bool { return after > before+40 }},
-		"as slow as tolerated": {func(w *windows) func() { return w.answered(tolerance * steady) }, func(before, after int) bool { return after > before+40 }},
-		"six times as slow":    {func(w *windows) func() { return w.answered(6 * steady) }, func(before, after int) bool { return after < before/2 && after > limitMin }},
-		"dropped":              {func(w *windows) func() { return w.Dropped }, func(_, after int) bool { return after == limitMin }},
-		"left after long":      {func(w *windows) func() { return func() { w.Abandoned(Claim, 1, time.Second) } }, func(_, after int) bool { return after == limitMin }},
-		"left before long":     {func(w *windows) func() { return func() { w.Abandoned(Claim, 1, 2*steady) } }, func(before, after int) bool { return after == before }},
-		"large batches":        {func(w *windows) func() { return func() { w.Answered(Claim, 500, 10*steady) } }, func(before, after int) bool { return after > before }},
-		"another class":        {func(w *windows) func() { return func() { w.Answered(Finish, 1, 10*steady) } }, func(before, after int) bool { return after > before }},
-		"faster than ever":     {func(w *windows) func() { return w.answered(steady / 4) }, func(before, after int) bool { return after > before+40 }},
-		"back from faster":     {func(w *windows) func() { w.pass(5, w.answered(1)); return w.answered(steady / 2) }, func(before, after int) bool { return after > before }},
-		"slow, but never large": {func(w *windows) func() {
+		"baseline latency grows it":         {func(w *windowDriver) func() { return w.answered(baseLatency) }, func(before, after int) bool { return after > before+40 }},
+		"tolerated latency grows it":        {func(w *windowDriver) func() { return w.answered(tolerance * baseLatency) }, func(before, after int) bool { return after > before+40 }},
+		"six times the latency halves it":   {func(w *windowDriver) func() { return w.answered(6 * baseLatency) }, func(before, after int) bool { return after < before/2 && after > limitMin }},
+		"drops minimize it":                 {func(w *windowDriver) func() { return w.Dropped }, func(_, after int) bool { return after == limitMin }},
+		"late abandons minimize it":         {func(w *windowDriver) func() { return func() { w.Abandoned(Claim, 1, time.Second) } }, func(_, after int) bool { return after == limitMin }},
+		"early abandons keep it":            {func(w *windowDriver) func() { return func() { w.Abandoned(Claim, 1, 2*baseLatency) } }, func(before, after int) bool { return after == before }},
+		"slow large batches grow it":        {func(w *windowDriver) func() { return func() { w.Answered(Claim, 500, 10*baseLatency) } }, func(before, after int) bool { return after > before }},
+		"a slower class grows it":           {func(w *windowDriver) func() { return func() { w.Answered(Finish, 1, 10*baseLatency) } }, func(before, after int) bool { return after > before }},
+		"lower latency grows it":            {func(w *windowDriver) func() { return w.answered(baseLatency / 4) }, func(before, after int) bool { return after > before+40 }},
+		"a brief fast spell is no baseline": {func(w *windowDriver) func() { w.runSaturated(5, w.answered(1)); return w.answered(baseLatency / 2) }, func(before, after int) bool { return after > before }},
+		"latency near the floor grows it": {func(w *windowDriver) func() {
 			w.baseline[kindOf(Claim, 1)] = time.Microsecond
 			return w.answered(tolerance * baselineMin)
 		}, func(before, after int) bool { return after > before }},
 	} {
-		w := know(1024)
+		w := newWarmController(1024)
 		w.limit = 100
 		before := w.Limit()
-		w.pass(20, row.call(w))
+		w.runSaturated(20, row.call(w))
 		if after := w.Limit(); !row.want(before, after) {
-			t.Errorf("%s: the limit went from %d to %d", name, before, after)
+			t.Errorf("%s: but the limit went from %d to %d", name, before, after)
 		}
 	}
 }
 
-// TestLimitIsBounded by the ceiling, also below the usual minimum, and by 8.
-func TestLimitIsBounded(t *testing.T) {
+// The minimum is 8, or the ceiling if that is lower.
+func TestLimitStaysBetweenTheMinimumAndTheCeiling(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ ceiling, start, most, least int }{{1, 1, 1, 1}, {5, 5, 5, 5}, {40, 40, 40, 8}, {1024, 64, 1024, 8}} {
-		w := know(row.ceiling)
+		w := newWarmController(row.ceiling)
 		start := w.Limit()
-		w.pass(500, w.answered(steady))
+		w.runSaturated(500, w.answered(baseLatency))
 		most := w.Limit()
-		w.pass(500, w.Dropped)
+		w.runSaturated(500, w.Dropped)
 		if least := w.Limit(); start != row.start || most != row.most || least != row.least {
 			t.Errorf("ceiling %d: start %d, most %d, least %d; want %v", row.ceiling, start, most, least, row)
 		}
 	}
 }
 
-// TestUnusedLimitStays: a limit that nobody comes near does not grow.
-func TestUnusedLimitStays(t *testing.T) {
+func TestUnderusedLimitDoesNotGrow(t *testing.T) {
 	t.Parallel()
-	w := &windows{Controller: NewController(1024)}
+	w := &windowDriver{Controller: NewController(1024)}
 	for range 100 {
 		for range windowSamples {
 			w.Admitted(limitStart/2 - 1)
-			w.Answered(Claim, 1, steady)
+			w.Answered(Claim, 1, baseLatency)
 		}
 		w.now += windowMin
 		w.Close(w.now, 0)
 	}
 	if w.Limit() != limitStart {
-		t.Errorf("the limit went from %d to %d", limitStart, w.Limit())
+		t.Errorf("the limit went from %d to %d, want no change", limitStart, w.Limit())
 	}
 }
 
-// TestLastingChange: a store that has become ten times as slow for good, which
-// has nothing to do with load, gets its slots back within seconds.
-func TestLastingChange(t *testing.T) {
+// The store becomes ten times slower, regardless of load. The controller must adopt
+// that as its new baseline.
+func TestLimitRecoversAfterAPermanentSlowdown(t *testing.T) {
 	t.Parallel()
-	w := know(1024)
-	w.pass(50, w.answered(steady))
+	w := newWarmController(1024)
+	w.runSaturated(50, w.answered(baseLatency))
 	lowest, n := w.Limit(), 0
 	for ; n < 300 && (n < 10 || w.Limit() < limitStart); n++ {
-		w.pass(1, w.answered(10*steady))
+		w.runSaturated(1, w.answered(10*baseLatency))
 		lowest = min(lowest, w.Limit())
 	}
 	if n > 100 || lowest > limitMin {
-		t.Errorf("after %v the limit is %d; it was %d", time.Duration(n)*windowMin, w.Limit(), lowest)
+		t.Errorf("after %v the limit is %d and its lowest was %d; want a drop to the minimum and recovery within 100 windows", time.Duration(n)*windowMin, w.Limit(), lowest)
 	}
 }
 
-// TestLongOverload: what calls take while too many come does not become usual,
-// however long that lasts.
-func TestLongOverload(t *testing.T) {
+func TestOverloadLatencyNeverBecomesTheBaseline(t *testing.T) {
 	t.Parallel()
-	w := &windows{Controller: NewController(1024)}
-	const capacity = 16 // calls at once that take no longer than one alone
-	took := func() time.Duration { return max(steady, steady*time.Duration(w.Limit())/capacity) }
+	w := &windowDriver{Controller: NewController(1024)}
+	const capacity = 16 // concurrent calls that the store serves without slowing down
+	took := func() time.Duration { return max(baseLatency, baseLatency*time.Duration(w.Limit())/capacity) }
 	for range 36_000 { // an hour
-		w.pass(1, w.answered(took()))
+		w.runSaturated(1, w.answered(took()))
 	}
 	if got := w.Limit(); got < capacity*3 || got > capacity*10 {
-		t.Errorf("after an hour the limit is %d, %d is the store's capacity; calls take %v instead of %v", got, capacity, took(), steady)
+		t.Errorf("after an hour the limit is %d, want 3-10 times the store's capacity of %d; calls take %v instead of %v", got, capacity, took(), baseLatency)
 	}
 }
 
-// TestDrift: what is seen while slots are free becomes usual in minutes.
-func TestDrift(t *testing.T) {
+func TestBaselineAdaptsToIdleLatencyWithinTenMinutes(t *testing.T) {
 	t.Parallel()
 	k := kindOf(Claim, 1)
 	c := NewController(1024)
-	c.baseline[k] = steady
+	c.baseline[k] = baseLatency
 	for range 600 {
 		for range windowSamples {
 			c.Admitted(1)
-			c.Answered(Claim, 1, 2*steady)
+			c.Answered(Claim, 1, 2*baseLatency)
 		}
 		c.Close(c.windowStart+windowMax, 0)
 	}
-	if got := c.baseline[k]; got < 19*steady/10 || got > 2*steady {
-		t.Errorf("after 10 minutes of %v %v is usual", 2*steady, got)
+	if got := c.baseline[k]; got < 19*baseLatency/10 || got > 2*baseLatency {
+		t.Errorf("after 10 minutes at %v the baseline is %v, want it within 5%%", 2*baseLatency, got)
 	}
 }
 
-// TestDue: a window ends when enough calls have ended, or when it has lasted.
-func TestDue(t *testing.T) {
+func TestWindowEndsWithEnoughSamplesOrAtItsMaximumAge(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		calls int
@@ -170,17 +165,16 @@ func TestDue(t *testing.T) {
 			if n%2 == 0 {
 				c.Dropped()
 			} else {
-				c.Answered(Claim, 1, steady)
+				c.Answered(Claim, 1, baseLatency)
 			}
 		}
 		if got := c.Due(row.at); got != row.want {
-			t.Errorf("%d calls, %v: due %v", row.calls, row.at, got)
+			t.Errorf("%d calls after %v: Due = %v, want %v", row.calls, row.at, got, row.want)
 		}
 	}
 }
 
-// TestOverloadOf: how many come for each that is admitted, and back to 1.
-func TestOverloadOf(t *testing.T) {
+func TestOverloadIsArrivalsPerAdmissionAndDecaysToOne(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		admitted, shed int
@@ -194,34 +188,32 @@ func TestOverloadOf(t *testing.T) {
 			c.Close(c.windowStart+windowMin, row.shed)
 		}
 		if got := c.Overload(); got < row.want-0.01 || got > row.want+0.01 {
-			t.Errorf("%d admitted, %d shed: %v, want %v", row.admitted, row.shed, got, row.want)
+			t.Errorf("%d admitted, %d shed: Overload = %v, want %v", row.admitted, row.shed, got, row.want)
 		}
 		for range 20 {
 			c.Close(c.windowStart+windowMax, 0)
 		}
 		if got := c.Overload(); got > 1.01 {
-			t.Errorf("%d admitted, %d shed, then none: %v", row.admitted, row.shed, got)
+			t.Errorf("%d admitted, %d shed, then idle: Overload = %v, want 1", row.admitted, row.shed, got)
 		}
 	}
 }
 
-// TestKinds: each class and size is a kind of its own and knows its class.
-func TestKinds(t *testing.T) {
+func TestEachClassAndBatchSizeRangeHasADistinctKind(t *testing.T) {
 	t.Parallel()
 	seen := map[kind]bool{}
 	for class := range Class(Classes) {
-		for _, sized := range [][]int{{0, 1}, {2, 16}, {17, 128}, {129, 500}} {
-			k := kindOf(class, sized[0])
-			if k != kindOf(class, sized[1]) || k.class() != class || seen[k] || int(k) >= kinds {
-				t.Errorf("%v of %v items is kind %d of class %v", class, sized, k, k.class())
+		for _, sizeRange := range [][]int{{0, 1}, {2, 16}, {17, 128}, {129, 500}} {
+			k := kindOf(class, sizeRange[0])
+			if k != kindOf(class, sizeRange[1]) || k.class() != class || seen[k] || int(k) >= kinds {
+				t.Errorf("%v with %v items is kind %d of class %v, want one unique kind of the same class", class, sizeRange, k, k.class())
 			}
 			seen[k] = true
 		}
 	}
 }
 
-// TestWindowKeepsTheLatest of more samples than it has room for.
-func TestWindowKeepsTheLatest(t *testing.T) {
+func TestFullWindowKeepsTheLatestSamples(t *testing.T) {
 	t.Parallel()
 	var w window
 	for n := range 3 * samplesMax {
@@ -233,7 +225,7 @@ func TestWindowKeepsTheLatest(t *testing.T) {
 	}
 	w.eachKind(func(_ kind, n int, median time.Duration) {
 		if n != samplesMax || median != 2 {
-			t.Errorf("%d samples with median %v", n, median)
+			t.Errorf("%d samples with median %v, want %d with median 2ns", n, median, samplesMax)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func newTest(t testing.TB, ceiling int) *Limiter {
+func newTestLimiter(t testing.TB, ceiling int) *Limiter {
 	t.Helper()
 	l, err := New(Config{Ceiling: ceiling, Clock: time.Now})
 	if err != nil {
@@ -23,7 +23,7 @@ func newTest(t testing.TB, ceiling int) *Limiter {
 	return l
 }
 
-func TestConfig(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{QueueWait: -1})
 	if err == nil {
@@ -39,22 +39,22 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-func TestClassNames(t *testing.T) {
+func TestEveryClassHasADistinctName(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	for c := range Class(Classes) {
 		if seen[c.String()] || c.String() == "unknown" {
-			t.Errorf("class %d is %q", c, c)
+			t.Errorf("class %d is named %q, want a unique name other than unknown", c, c)
 		}
 		seen[c.String()] = true
 	}
 	if Class(Classes).String() != "unknown" {
-		t.Error("what is no class has a name")
+		t.Error("an out-of-range class is not named unknown")
 	}
 }
 
-// crowd are calls of a test, in a bubble.
-type crowd struct {
+// limiterFixture runs concurrent calls against a limiter inside a synctest bubble.
+type limiterFixture struct {
 	t       *testing.T
 	limiter *Limiter
 	calls   sync.WaitGroup
@@ -63,7 +63,7 @@ type crowd struct {
 }
 
 // hold takes a slot that must be free, until the returned function is called.
-func (c *crowd) hold(class Class) (release func()) {
+func (c *limiterFixture) hold(class Class) (release func()) {
 	c.t.Helper()
 	ticket := &Ticket{}
 	if err := c.limiter.Enter(ticket, class); err != nil {
@@ -79,7 +79,7 @@ func (c *crowd) hold(class Class) (release func()) {
 }
 
 // fill takes all slots that class may have.
-func (c *crowd) fill(class Class) (releases []func()) {
+func (c *limiterFixture) fill(class Class) (releases []func()) {
 	c.t.Helper()
 	for c.limiter.slotAvailable(class) {
 		releases = append(releases, c.hold(class))
@@ -87,9 +87,9 @@ func (c *crowd) fill(class Class) (releases []func()) {
 	return releases
 }
 
-// queue starts a call that has to wait. When it is served its name is noted,
-// and it is done at once.
-func (c *crowd) queue(ctx context.Context, name string, class Class) <-chan error {
+// queue starts a call that has to wait. When the call gets a slot, it appends its
+// name to served and finishes.
+func (c *limiterFixture) queue(ctx context.Context, name string, class Class) <-chan error {
 	c.t.Helper()
 	before := c.limiter.Queued(class)
 	result := make(chan error, 1)
@@ -110,44 +110,41 @@ func (c *crowd) queue(ctx context.Context, name string, class Class) <-chan erro
 	})
 	synctest.Wait()
 	if c.limiter.Queued(class) != before+1 {
-		c.t.Fatalf("%s does not wait", name)
+		c.t.Fatalf("call %q was not queued", name)
 	}
 	return result
 }
 
-func (c *crowd) end(releases []func()) {
+func (c *limiterFixture) releaseAll(releases []func()) {
 	for _, release := range releases {
 		release()
 		synctest.Wait() // one slot at a time, so that the order shows
 	}
 	c.calls.Wait()
-	demandIdle(c.t, c.limiter)
+	assertIdle(c.t, c.limiter)
 }
 
-func bubble(t *testing.T, ceiling int, run func(*crowd)) {
+func withLimiter(t *testing.T, ceiling int, run func(*limiterFixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { run(&crowd{t: t, limiter: newTest(t, ceiling)}) })
+	synctest.Test(t, func(t *testing.T) { run(&limiterFixture{t: t, limiter: newTestLimiter(t, ceiling)}) })
 }
 
-// TestHighestFirst: whatever the order of arrival, free slots go to the highest
-// class that waits.
-func TestHighestFirst(t *testing.T) {
+func TestFreeSlotGoesToTheHighestWaitingClass(t *testing.T) {
 	t.Parallel()
-	bubble(t, 1000, func(c *crowd) {
+	withLimiter(t, 1000, func(c *limiterFixture) {
 		reserved := c.fill(Finish)
 		for class := range Class(Classes) {
 			c.queue(context.Background(), class.String(), class)
 		}
-		c.end(reserved)
+		c.releaseAll(reserved)
 		if got := strings.Join(c.served, " "); got != "finish claim read console" {
-			t.Errorf("served in the order %s", got)
+			t.Errorf("served in the order %q, want finish claim read console", got)
 		}
 	})
 }
 
-// TestReserve: lower classes leave a fifth of the slots to Finish, and lists
-// have a quarter of them at most.
-func TestReserve(t *testing.T) {
+// A fifth of the slots are reserved for Finish. Console calls get at most a quarter.
+func TestLowerClassesLeaveSlotsForFinish(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		class Class
@@ -156,7 +153,7 @@ func TestReserve(t *testing.T) {
 		{Console, limitStart / consoleShare}, {Read, limitStart - limitStart/finishShare},
 		{Claim, limitStart - limitStart/finishShare}, {Finish, limitStart},
 	} {
-		bubble(t, 1000, func(c *crowd) {
+		withLimiter(t, 1000, func(c *limiterFixture) {
 			releases := c.fill(row.class)
 			if len(releases) != row.want {
 				t.Errorf("%v calls get %d of %d slots, want %d", row.class, len(releases), limitStart, row.want)
@@ -164,41 +161,39 @@ func TestReserve(t *testing.T) {
 			if row.class != Finish {
 				c.hold(Finish)()
 			}
-			c.end(releases)
+			c.releaseAll(releases)
 		})
 	}
 }
 
-// TestNewestUnderPressure: a queue that moves is served in order of arrival; one
-// that stands, the other way round.
-func TestNewestUnderPressure(t *testing.T) {
+func TestQueueSwitchesFromFIFOToLIFOWhenItStalls(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		stands time.Duration
-		want   string
+		stalledFor time.Duration
+		want       string
 	}{{QueueWaitDefault / 4, "a b c"}, {QueueWaitDefault/2 + time.Millisecond, "c b a"}} {
-		bubble(t, 1000, func(c *crowd) {
+		withLimiter(t, 1000, func(c *limiterFixture) {
 			releases := c.fill(Claim)
 			for _, name := range []string{"a", "b", "c"} {
 				c.queue(context.Background(), name, Claim)
 				time.Sleep(time.Microsecond)
 			}
-			time.Sleep(row.stands)
-			c.end(releases)
+			time.Sleep(row.stalledFor)
+			c.releaseAll(releases)
 			if got := strings.Join(c.served, " "); got != row.want {
-				t.Errorf("after %v served in the order %s, want %s", row.stands, got, row.want)
+				t.Errorf("after %v served in the order %s, want %s", row.stalledFor, got, row.want)
 			}
 		})
 	}
 }
 
-// TestTooLate: at dequeue, who has less time left than a call takes is refused
-// and the slot goes to the next.
-func TestTooLate(t *testing.T) {
+// At dequeue, a call with less time left than the median latency is refused.
+// Its slot goes to the next call.
+func TestQueuedCallThatCannotMeetItsDeadlineIsShed(t *testing.T) {
 	t.Parallel()
-	bubble(t, 1000, func(c *crowd) {
+	withLimiter(t, 1000, func(c *limiterFixture) {
 		const service = 20 * time.Millisecond
-		for range 10 { // what a claim takes
+		for range 10 { // teach the limiter the latency of a claim
 			releases := []func(){c.hold(Claim), c.hold(Claim)}
 			time.Sleep(service)
 			releases[0]()
@@ -207,7 +202,7 @@ func TestTooLate(t *testing.T) {
 		time.Sleep(windowMax)
 		c.hold(Claim)() // ends the window
 		if got := c.limiter.mu.control.Median(Claim); got != service {
-			t.Fatalf("the median is %v", got)
+			t.Fatalf("median latency = %v, want %v", got, service)
 		}
 		releases := c.fill(Claim)
 		var cancels []context.CancelFunc
@@ -222,54 +217,53 @@ func TestTooLate(t *testing.T) {
 		shed := c.limiter.Shed(Claim)
 		releases[0]()
 		if err := <-late; !errors.Is(err, ErrTooLate) {
-			t.Errorf("a call without time for the answer: %v", err)
+			t.Errorf("a call with too little time got %v, want ErrTooLate", err)
 		}
 		if err := <-soon; err != nil {
-			t.Errorf("a call with just enough time: %v", err)
+			t.Errorf("a call with just enough time got %v, want a slot", err)
 		}
 		if n := c.limiter.Shed(Claim) - shed; n != 1 {
-			t.Errorf("%d were counted as refused", n)
+			t.Errorf("%d calls were counted as shed, want 1", n)
 		}
-		c.end(releases[1:])
+		c.releaseAll(releases[1:])
 		for _, cancel := range cancels {
 			cancel()
 		}
 	})
 }
 
-// TestWaitEnds: a wait ends after QueueWait, or with the caller; neither keeps
-// anything, and both are counted as waiting.
-func TestWaitEnds(t *testing.T) {
+// Only the timeout counts as shed. Both waits add to WaitSeconds.
+func TestWaitEndsOnCancellationOrAfterQueueWait(t *testing.T) {
 	t.Parallel()
-	bubble(t, 1000, func(c *crowd) {
+	withLimiter(t, 1000, func(c *limiterFixture) {
 		releases := c.fill(Claim)
-		began := time.Now()
-		ctx, leave := context.WithCancel(context.Background())
-		left, waits := c.queue(ctx, "left", Claim), c.queue(context.Background(), "waits", Claim)
+		start := time.Now()
+		ctx, cancel := context.WithCancel(context.Background())
+		canceled, timedOut := c.queue(ctx, "left", Claim), c.queue(context.Background(), "waits", Claim)
 		time.Sleep(QueueWaitDefault / 2)
-		leave()
-		if err := <-left; !errors.Is(err, context.Canceled) || c.limiter.Shed(Claim) != 0 {
-			t.Errorf("who left: %v, %d refused", err, c.limiter.Shed(Claim))
+		cancel()
+		if err := <-canceled; !errors.Is(err, context.Canceled) || c.limiter.Shed(Claim) != 0 {
+			t.Errorf("the canceled call got %v with %d shed, want Canceled and 0", err, c.limiter.Shed(Claim))
 		}
-		if err := <-waits; !errors.Is(err, ErrOverloaded) || time.Since(began) != QueueWaitDefault || c.limiter.Shed(Claim) != 1 {
-			t.Errorf("who waited: %v after %v, %d refused", err, time.Since(began), c.limiter.Shed(Claim))
+		if err := <-timedOut; !errors.Is(err, ErrOverloaded) || time.Since(start) != QueueWaitDefault || c.limiter.Shed(Claim) != 1 {
+			t.Errorf("the waiting call got %v after %v with %d shed, want ErrOverloaded after QueueWait and 1", err, time.Since(start), c.limiter.Shed(Claim))
 		}
 		if got := c.limiter.WaitSeconds(); got != 0.075 {
-			t.Errorf("waited for %v s in all", got)
+			t.Errorf("WaitSeconds = %v, want 0.075 (25 ms + 50 ms)", got)
 		}
-		c.end(releases)
+		c.releaseAll(releases)
 	})
 }
 
-// TestSlotMeetsLeaver: a slot that comes in the moment in which its waiter leaves
-// goes to the next; one that comes with the end of the wait is used.
-func TestSlotMeetsLeaver(t *testing.T) {
+// A slot is granted just as the wait ends. A canceled waiter passes it to the next
+// waiter. A waiter whose queue wait has timed out uses it.
+func TestSlotGrantedAsTheWaitEndsIsNotLost(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		left error
-		want error
+		cause error
+		want  error
 	}{{context.Canceled, context.Canceled}, {ErrOverloaded, nil}} {
-		l := newTest(t, 1000)
+		l := newTestLimiter(t, 1000)
 		l.mu.Lock()
 		for l.slotAvailable(Claim) {
 			l.acquire(Claim)
@@ -277,24 +271,24 @@ func TestSlotMeetsLeaver(t *testing.T) {
 		w, err := l.admit(Claim, 0)
 		next, nextErr := l.admit(Claim, 0)
 		if err != nil || nextErr != nil || w == nil || next == nil {
-			t.Fatal(err, nextErr, w, next)
+			t.Fatalf("admit = %v, %v and %v, %v; want two queued waiters", w, err, next, nextErr)
 		}
 		l.release(Claim, 1)
-		if err := l.endWait(w, 1, row.left); !errors.Is(err, row.want) || len(w.ready) != 0 {
-			t.Errorf("%v: %v; %d tokens are left", row.left, err, len(w.ready))
+		if err := l.endWait(w, 1, row.cause); !errors.Is(err, row.want) || len(w.ready) != 0 {
+			t.Errorf("endWait(%v) = %v with %d unread signals, want %v and 0", row.cause, err, len(w.ready), row.want)
 		}
 		if next.decided != (row.want != nil) || l.mu.working != unreserved(limitStart) {
-			t.Errorf("%v: the next was told: %v; %d have a slot", row.left, next.decided, l.mu.working)
+			t.Errorf("%v: next waiter woken = %v with %d slots in use, want %v with %d", row.cause, next.decided, l.mu.working, row.want != nil, unreserved(limitStart))
 		}
 		l.mu.Unlock()
 	}
 }
 
-// TestQueueIsBounded: a queue holds what is served within the wait. Who finds it
-// full is refused at once, before it has read anything.
-func TestQueueIsBounded(t *testing.T) {
+// A queue holds only as many calls as can be served within QueueWait. Enter refuses
+// further calls of that class before the server reads their requests.
+func TestFullQueueRefusesOnlyItsOwnClass(t *testing.T) {
 	t.Parallel()
-	bubble(t, 1000, func(c *crowd) {
+	withLimiter(t, 1000, func(c *limiterFixture) {
 		const service = 100 * time.Millisecond
 		for range 2 * windowSamples {
 			c.calls.Go(func() {
@@ -312,21 +306,21 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 		var ticket Ticket
 		if err := c.limiter.Enter(&ticket, Claim); !errors.Is(err, ErrOverloaded) {
-			t.Errorf("the queue of %d with %d slots takes another: %v", c.limiter.Queued(Claim), limit, err)
+			t.Errorf("Enter with %d queued and %d slots = %v, want ErrOverloaded", c.limiter.Queued(Claim), limit, err)
 		}
 		if err := c.limiter.Enter(&ticket, Finish); err != nil {
-			t.Errorf("the queue of claims keeps a completion out: %v", err)
+			t.Errorf("a full claim queue refused a Finish call: %v", err)
 		}
 		ticket.Leave()
-		c.end(releases)
+		c.releaseAll(releases)
 	})
 }
 
-// TestRoom: room is bounded whatever the slots; a fifth is for Finish.
-func TestRoom(t *testing.T) {
+// A fifth of the ceiling is reserved for Finish. Leave is idempotent.
+func TestCallsInFlightAreBoundedByTheCeiling(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ ceiling, lower, all int }{{1, 1, 1}, {4, 4, 4}, {5, 4, 5}, {1024, 820, 1024}} {
-		l := newTest(t, row.ceiling)
+		l := newTestLimiter(t, row.ceiling)
 		tickets := make([]Ticket, row.ceiling+1)
 		held := 0
 		for held < len(tickets) && l.Enter(&tickets[held], Read) == nil {
@@ -337,19 +331,17 @@ func TestRoom(t *testing.T) {
 			held++
 		}
 		if lower != row.lower || held != row.all || l.InFlight() != int64(held) {
-			t.Errorf("ceiling %d: %d lower and %d in all have room, want %d and %d", row.ceiling, lower, held, row.lower, row.all)
+			t.Errorf("ceiling %d: admitted %d reads and %d calls in total, want %d and %d", row.ceiling, lower, held, row.lower, row.all)
 		}
 		for i := range tickets {
 			tickets[i].Leave()
 			tickets[i].Leave()
 		}
-		demandIdle(t, l)
+		assertIdle(t, l)
 	}
 }
 
-// TestRetryAfter: it grows with the load beyond what is admitted, within its
-// bounds, and spreads as widely.
-func TestRetryAfter(t *testing.T) {
+func TestRetryAfterGrowsWithOverloadAndIsJittered(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ overload, rand, want float64 }{
 		{1, 0, 0.1}, {1, 0.999, 0.1499}, {3, 0, 0.15}, {3, 0.5, 0.3}, {3, 0.999, 0.4497}, {32, 0, 1.6}, {32, 0.999, 3.2},
@@ -360,14 +352,13 @@ func TestRetryAfter(t *testing.T) {
 		}
 		l.overload.Store(int64(row.overload * 1000))
 		if got := l.RetryAfter().Seconds(); got < row.want-1e-9 || got > row.want+1e-9 {
-			t.Errorf("overload %v, jitter %v: %v s, want %v", row.overload, row.rand, got, row.want)
+			t.Errorf("overload %v, jitter %v: RetryAfter = %v s, want %v", row.overload, row.rand, got, row.want)
 		}
 	}
 }
 
-// TestClockReads: with enough samples in a window one call in eight is timed,
-// and that one still is.
-func TestClockReads(t *testing.T) {
+// A timed call reads the clock twice. Every call is timed until the window has enough samples.
+func TestBusyWindowTimesOnlyOneCallInEight(t *testing.T) {
 	t.Parallel()
 	reads := 0
 	l, err := New(Config{Ceiling: 100, Clock: func() time.Time { reads++; return time.Unix(0, 0) }})
@@ -378,24 +369,23 @@ func TestClockReads(t *testing.T) {
 		admitOnce(t.Context(), t, l)
 	}
 	if reads != 1+2*windowDense {
-		t.Errorf("%d reads for %d calls in a quiet window", reads, windowDense)
+		t.Errorf("%d clock reads for %d calls in a quiet window, want two per call and one in New", reads, windowDense)
 	}
 	reads = 0
 	for range 10 * denseStep {
 		admitOnce(t.Context(), t, l)
 	}
 	if reads != 20 || l.mu.control.samples.seen != windowDense+10 {
-		t.Errorf("%d reads and %d samples for %d calls in a busy window", reads, l.mu.control.samples.seen-windowDense, 10*denseStep)
+		t.Errorf("%d clock reads and %d samples for %d calls in a busy window, want 20 and 10", reads, l.mu.control.samples.seen-windowDense, 10*denseStep)
 	}
 }
 
-// TestCheap: a call that gets its slot at once allocates nothing, and neither
-// does one that is refused. It counts allocations, and so runs alone.
-func TestCheap(t *testing.T) {
-	l := newTest(t, 10)
+// This test counts allocations, so it does not run in parallel.
+func TestAdmissionAndRefusalDoNotAllocate(t *testing.T) {
+	l := newTestLimiter(t, 10)
 	ctx := t.Context()
 	if n := testing.AllocsPerRun(1000, func() { admitOnce(ctx, t, l) }); n != 0 {
-		t.Errorf("an admission allocates %v times", n)
+		t.Errorf("an admission allocates %v times, want 0", n)
 	}
 	held := make([]Ticket, 8)
 	for i := range held {
@@ -406,10 +396,10 @@ func TestCheap(t *testing.T) {
 	if n := testing.AllocsPerRun(1000, func() {
 		var ticket Ticket
 		if l.Enter(&ticket, Claim) == nil {
-			t.Fatal("there is room")
+			t.Fatal("Enter succeeded on a full limiter")
 		}
 	}); n != 0 {
-		t.Errorf("a refusal allocates %v times", n)
+		t.Errorf("a refusal allocates %v times, want 0", n)
 	}
 }
 

@@ -10,17 +10,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// world drives a limiter without goroutines, on a clock of its own, and keeps
-// its own books of who has and who waits for a slot.
-type world struct {
+// limiterModel drives a limiter without goroutines, on a fake clock. It tracks
+// independently which calls hold a slot and which wait for one.
+type limiterModel struct {
 	t       *rapid.T
-	l       *Limiter
+	limiter *Limiter
 	now     time.Duration
 	step    int
 	held    []holder
-	waiting []*queuer
-	// lower is the step in which a class below Finish was last given a slot.
-	lower int
+	waiting []*queuedCall
+	// lastLowerGrant is the step in which a class below Finish last got a slot.
+	lastLowerGrant int
 }
 
 type holder struct {
@@ -28,17 +28,17 @@ type holder struct {
 	since time.Duration
 }
 
-type queuer struct {
-	w        *waiter
+type queuedCall struct {
+	waiter   *waiter
 	class    Class
 	step     int
 	deadline time.Duration
 }
 
-func newWorld(t *rapid.T) *world {
-	w := &world{t: t}
+func newLimiterModel(t *rapid.T) *limiterModel {
+	w := &limiterModel{t: t}
 	var err error
-	w.l, err = New(Config{
+	w.limiter, err = New(Config{
 		Ceiling: rapid.IntRange(1, 200).Draw(t, "ceiling"),
 		Clock:   func() time.Time { return time.Unix(0, 0).Add(w.now) },
 	})
@@ -48,33 +48,32 @@ func newWorld(t *rapid.T) *world {
 	return w
 }
 
-func (w *world) do(op func()) {
+func (w *limiterModel) runStep(op func()) {
 	w.step++
-	w.l.mu.Lock()
-	defer w.l.mu.Unlock()
+	w.limiter.mu.Lock()
+	defer w.limiter.mu.Unlock()
 	op()
-	w.settle()
+	w.collectDecisions()
 	w.check()
 }
 
-// arrive is a call of some class, with or without a deadline, that is timed or
-// not.
-func (w *world) arrive() {
+// arrive admits a call with a random class, deadline and timing mode.
+func (w *limiterModel) arrive() {
 	c := Class(rapid.IntRange(0, Classes-1).Draw(w.t, "class"))
 	now := w.now
 	if rapid.IntRange(0, 3).Draw(w.t, "untimed") == 0 {
 		now = untimed
 	}
-	waiter, err := w.l.admit(c, now)
+	waiter, err := w.limiter.admit(c, now)
 	switch {
 	case err != nil:
-		if queued := w.l.Queued(c); queued < w.l.queueMax.Load() {
-			w.t.Fatalf("%v refused with %d of %d queued", c, queued, w.l.queueMax.Load())
+		if queued := w.limiter.Queued(c); queued < w.limiter.queueMax.Load() {
+			w.t.Fatalf("a %v call was refused with only %d of %d queued", c, queued, w.limiter.queueMax.Load())
 		}
 	case waiter == nil:
-		w.given(c, w.now)
+		w.recordGrant(c, w.now)
 	default:
-		q := &queuer{w: waiter, class: c, step: w.step}
+		q := &queuedCall{waiter: waiter, class: c, step: w.step}
 		if rapid.Bool().Draw(w.t, "has deadline") {
 			q.deadline = max(1, w.now+time.Duration(rapid.Int64Range(0, int64(200*time.Millisecond)).Draw(w.t, "time left")))
 		}
@@ -83,20 +82,20 @@ func (w *world) arrive() {
 	}
 }
 
-func (w *world) given(c Class, since time.Duration) {
+func (w *limiterModel) recordGrant(c Class, since time.Duration) {
 	w.held = append(w.held, holder{c, since})
-	limit := w.l.mu.control.Limit()
+	limit := w.limiter.mu.control.Limit()
 	if c != Finish {
-		w.lower = w.step
+		w.lastLowerGrant = w.step
 		limit = unreserved(limit)
 	}
-	if w.l.mu.working > limit {
-		w.t.Fatalf("%v was given slot %d of %d", c, w.l.mu.working, limit)
+	if w.limiter.mu.working > limit {
+		w.t.Fatalf("a %v call got slot %d, above its limit of %d", c, w.limiter.mu.working, limit)
 	}
 }
 
 // finish ends one of the calls that have a slot.
-func (w *world) finish() {
+func (w *limiterModel) finish() {
 	if len(w.held) == 0 {
 		return
 	}
@@ -108,68 +107,68 @@ func (w *world) finish() {
 		now = untimed
 	} else {
 		o := Outcome(rapid.IntRange(0, int(Dropped)).Draw(w.t, "outcome"))
-		w.l.recordSample(h.class, o, rapid.IntRange(0, 500).Draw(w.t, "items"), w.now-h.since)
+		w.limiter.recordSample(h.class, o, rapid.IntRange(0, 500).Draw(w.t, "items"), w.now-h.since)
 	}
-	w.l.release(h.class, now)
+	w.limiter.release(h.class, now)
 }
 
-// leave ends the wait of one that waits.
-func (w *world) leave() {
+// leave cancels or times out one of the waiting calls.
+func (w *limiterModel) leave() {
 	if len(w.waiting) == 0 {
 		return
 	}
 	i := rapid.IntRange(0, len(w.waiting)-1).Draw(w.t, "which")
 	q := w.waiting[i]
 	w.waiting = slices.Delete(w.waiting, i, i+1)
-	left := rapid.SampledFrom([]error{context.Canceled, ErrOverloaded}).Draw(w.t, "why")
-	if err := w.l.endWait(q.w, w.now, left); !errors.Is(err, left) {
-		w.t.Fatalf("a wait that ended with %v: %v", left, err)
+	cause := rapid.SampledFrom([]error{context.Canceled, ErrOverloaded}).Draw(w.t, "why")
+	if err := w.limiter.endWait(q.waiter, w.now, cause); !errors.Is(err, cause) {
+		w.t.Fatalf("endWait(%v) = %v, want the same error", cause, err)
 	}
-	w.refused(q, left)
+	w.checkRefusal(q, cause)
 }
 
-// refused: a Finish call that waited in vain did so while no other was served.
-func (w *world) refused(q *queuer, err error) {
-	if q.class == Finish && w.lower > q.step {
-		w.t.Fatalf("Finish waits since step %d and ends with %v; a lower class was given a slot in step %d", q.step, err, w.lower)
+// checkRefusal fails if a lower class got a slot while the refused Finish call waited.
+func (w *limiterModel) checkRefusal(q *queuedCall, err error) {
+	if q.class == Finish && w.lastLowerGrant > q.step {
+		w.t.Fatalf("Finish waits since step %d and ends with %v; a lower class was given a slot in step %d", q.step, err, w.lastLowerGrant)
 	}
 }
 
-// settle takes the verdicts in: refusals first, which make room for others.
-func (w *world) settle() {
-	var given []*queuer
+// collectDecisions handles the waiters that the limiter has woken, refusals first.
+func (w *limiterModel) collectDecisions() {
+	var granted []*queuedCall
 	rest := w.waiting[:0]
 	for _, q := range w.waiting {
-		if !q.w.decided {
+		if !q.waiter.decided {
 			rest = append(rest, q)
 			continue
 		}
-		<-q.w.ready
-		late := q.deadline != 0 && q.deadline-w.now < w.l.mu.control.Median(q.class)
-		if late != (q.w.err != nil) {
-			w.t.Fatalf("%v with %v left is told %v; a call takes %v", q.class, q.deadline-w.now, q.w.err, w.l.mu.control.Median(q.class))
+		<-q.waiter.ready
+		late := q.deadline != 0 && q.deadline-w.now < w.limiter.mu.control.Median(q.class)
+		if late != (q.waiter.err != nil) {
+			w.t.Fatalf("a %v call with %v left got %v, want an error exactly if that is below the median of %v", q.class, q.deadline-w.now, q.waiter.err, w.limiter.mu.control.Median(q.class))
 		}
 		if late {
-			w.refused(q, q.w.err)
+			w.checkRefusal(q, q.waiter.err)
 		} else {
-			given = append(given, q)
+			granted = append(granted, q)
 		}
 	}
 	w.waiting = rest
-	for _, q := range given {
+	for _, q := range granted {
 		for _, other := range rest {
 			if other.class > q.class {
 				w.t.Fatalf("%v was given a slot before %v", q.class, other.class)
 			}
 		}
 	}
-	for _, q := range given {
-		w.given(q.class, w.now)
+	for _, q := range granted {
+		w.recordGrant(q.class, w.now)
 	}
 }
 
-// check compares the books, and demands that no slot is kept from one who waits.
-func (w *world) check() {
+// check compares the limiter's counters with the model, and checks that no call waits for a free slot.
+func (w *limiterModel) check() {
 	var held, waiting [Classes]int
 	for _, h := range w.held {
 		held[h.class]++
@@ -177,52 +176,51 @@ func (w *world) check() {
 	for _, q := range w.waiting {
 		waiting[q.class]++
 	}
-	if w.l.mu.working != len(w.held) || w.l.mu.byClass != held || w.l.mu.waiting != len(w.waiting) {
-		w.t.Fatalf("%d have a slot %v and %d wait; want %v and %d", w.l.mu.working, w.l.mu.byClass, w.l.mu.waiting, held, len(w.waiting))
+	if w.limiter.mu.working != len(w.held) || w.limiter.mu.byClass != held || w.limiter.mu.waiting != len(w.waiting) {
+		w.t.Fatalf("%d have a slot %v and %d wait; want %v and %d", w.limiter.mu.working, w.limiter.mu.byClass, w.limiter.mu.waiting, held, len(w.waiting))
 	}
 	for c := range Class(Classes) {
-		if w.l.Queued(c) != int64(waiting[c]) {
-			w.t.Fatalf("%d of class %v wait, want %d", w.l.Queued(c), c, waiting[c])
+		if w.limiter.Queued(c) != int64(waiting[c]) {
+			w.t.Fatalf("%d of class %v wait, want %d", w.limiter.Queued(c), c, waiting[c])
 		}
-		if waiting[c] > 0 && w.l.slotAvailable(c) {
+		if waiting[c] > 0 && w.limiter.slotAvailable(c) {
 			w.t.Fatalf("%d of class %v wait though a slot is free", waiting[c], c)
 		}
 	}
-	if limit := w.l.mu.control.Limit(); w.l.Limit() != limit {
-		w.t.Fatalf("the limit is %d, and all are told %d", limit, w.l.Limit())
+	if limit := w.limiter.mu.control.Limit(); w.limiter.Limit() != limit {
+		w.t.Fatalf("the controller's limit is %d, but Limit() = %d", limit, w.limiter.Limit())
 	}
-	if limit, ceiling := w.l.mu.control.Limit(), w.l.cfg.Ceiling; limit > ceiling || limit < min(limitMin, ceiling) {
-		w.t.Fatalf("the limit is %d", limit)
+	if limit, ceiling := w.limiter.mu.control.Limit(), w.limiter.cfg.Ceiling; limit > ceiling || limit < min(limitMin, ceiling) {
+		w.t.Fatalf("the limit is %d, want it between the minimum and the ceiling", limit)
 	}
 }
 
-// TestBooks: whatever comes in whatever order, the books are right, classes go
-// in order, nobody waits for a slot that is free, and Finish is never refused
-// after others were served.
-func TestBooks(t *testing.T) {
+// After any sequence of operations the counters are right, higher classes go first,
+// no call waits for a free slot, and Finish is never refused in favor of a lower class.
+func TestRandomOperationsKeepCountersAndPriorityOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld(t)
+		w := newLimiterModel(t)
 		t.Repeat(map[string]func(*rapid.T){
-			"arrive":  func(*rapid.T) { w.do(w.arrive) },
-			"arrives": func(*rapid.T) { w.do(w.arrive) },
-			"crowd": func(t *rapid.T) {
+			"arrive":  func(*rapid.T) { w.runStep(w.arrive) },
+			"arrives": func(*rapid.T) { w.runStep(w.arrive) },
+			"burst": func(t *rapid.T) {
 				for range rapid.IntRange(1, 50).Draw(t, "many") {
-					w.do(w.arrive)
+					w.runStep(w.arrive)
 				}
 			},
-			"finish": func(*rapid.T) { w.do(w.finish) },
-			"leave":  func(*rapid.T) { w.do(w.leave) },
-			"pass": func(t *rapid.T) {
+			"finish": func(*rapid.T) { w.runStep(w.finish) },
+			"leave":  func(*rapid.T) { w.runStep(w.leave) },
+			"advance clock": func(t *rapid.T) {
 				w.now += time.Duration(rapid.Int64Range(1, int64(300*time.Millisecond)).Draw(t, "passes"))
 			},
 		})
 		for len(w.held)+len(w.waiting) > 0 {
-			w.do(w.finish)
-			w.do(w.leave)
+			w.runStep(w.finish)
+			w.runStep(w.leave)
 		}
-		if w.l.mu.working != 0 || w.l.mu.waiting != 0 {
-			t.Fatalf("in the end %d have a slot and %d wait", w.l.mu.working, w.l.mu.waiting)
+		if w.limiter.mu.working != 0 || w.limiter.mu.waiting != 0 {
+			t.Fatalf("after draining: %d calls hold a slot and %d wait, want 0 and 0", w.limiter.mu.working, w.limiter.mu.waiting)
 		}
 	})
 }

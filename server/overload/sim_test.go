@@ -13,8 +13,8 @@ import (
 // The simulations run limiter, store and clients in virtual time, with real
 // goroutines, contexts and timers.
 
-// simStore answers with a fixed number of workers. Work that was handed over is
-// done also when its caller has left: that is what makes overloads last.
+// simStore serves calls with a fixed number of workers. It finishes queued work
+// even if the caller has timed out, which is what prolongs an overload.
 type simStore struct {
 	work    chan chan struct{}
 	service func() time.Duration
@@ -55,25 +55,25 @@ func (s *simStore) close() {
 	s.workers.Wait()
 }
 
-// sim is a server with its clients.
-type sim struct {
-	t        *testing.T
-	limiter  *Limiter
-	store    *simStore
-	began    time.Time
-	calls    sync.WaitGroup
-	attempts atomic.Int64               // calls that reached the server
-	good     [120][Classes]atomic.Int64 // answered in time, by second and class
-	logical  atomic.Int64
-	rand     *rand.Rand // of the one goroutine that makes arrivals
+// simulation is a server with its store and its clients.
+type simulation struct {
+	t            *testing.T
+	limiter      *Limiter
+	store        *simStore
+	start        time.Time
+	calls        sync.WaitGroup
+	attempts     atomic.Int64               // calls that reached the server
+	succeeded    [120][Classes]atomic.Int64 // answered in time, by second and class
+	logicalCalls atomic.Int64               // client calls, not counting retries
+	rand         *rand.Rand                 // used only by the goroutine that generates arrivals
 }
 
 const simSeed = 20261130
 
-func newSim(t *testing.T, workers int, service time.Duration) *sim {
+func newSimulation(t *testing.T, workers int, service time.Duration) *simulation {
 	t.Helper()
 	t.Logf("seed %d", simSeed)
-	s := &sim{t: t, began: time.Now(), rand: rand.New(rand.NewPCG(simSeed, 1))}
+	s := &simulation{t: t, start: time.Now(), rand: rand.New(rand.NewPCG(simSeed, 1))}
 	durations := &lockedRand{rand: rand.New(rand.NewPCG(simSeed, 2))}
 	s.store = newSimStore(workers, func() time.Duration {
 		return service/2 + time.Duration(durations.exp()*float64(service/2))
@@ -103,8 +103,8 @@ func (l *lockedRand) float() float64 {
 	return l.rand.Float64()
 }
 
-// serve is what a server does with one call.
-func (s *sim) serve(ctx context.Context, class Class) error {
+// serve passes one call through the limiter to the store.
+func (s *simulation) serve(ctx context.Context, class Class) error {
 	s.attempts.Add(1)
 	var ticket Ticket
 	if err := s.limiter.Enter(&ticket, class); err != nil {
@@ -120,14 +120,14 @@ func (s *sim) serve(ctx context.Context, class Class) error {
 		return err
 	}
 	ticket.Done(Answered, 1)
-	s.good[int(time.Since(s.began)/time.Second)][class].Add(1)
+	s.succeeded[int(time.Since(s.start)/time.Second)][class].Add(1)
 	return nil
 }
 
 // client retries with a budget: 10 tokens, one for each failure, a tenth back
 // for each success, and no retries below half.
 type client struct {
-	sim    *sim
+	sim    *simulation
 	mu     sync.Mutex
 	tokens float64
 	rand   *lockedRand
@@ -140,7 +140,7 @@ const (
 	clientTimeout  = time.Second
 )
 
-func (c *client) spend(err error) (again bool) {
+func (c *client) updateBudget(err error) (mayRetry bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
@@ -152,23 +152,23 @@ func (c *client) spend(err error) (again bool) {
 }
 
 func (c *client) call(class Class) {
-	c.sim.logical.Add(1)
+	c.sim.logicalCalls.Add(1)
 	for attempt := range clientAttempts {
 		ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
 		err := c.sim.serve(ctx, class)
 		cancel()
-		if !c.spend(err) || attempt == clientAttempts-1 {
+		if !c.updateBudget(err) || attempt == clientAttempts-1 {
 			return
 		}
-		pause := time.Duration(c.rand.float() * float64(50*time.Millisecond<<attempt))
+		backoff := time.Duration(c.rand.float() * float64(50*time.Millisecond<<attempt))
 		if errors.Is(err, ErrOverloaded) {
-			pause = max(pause, c.sim.limiter.RetryAfter())
+			backoff = max(backoff, c.sim.limiter.RetryAfter())
 		}
-		time.Sleep(pause)
+		time.Sleep(backoff)
 	}
 }
 
-func (s *sim) clients(n int) []*client {
+func (s *simulation) clients(n int) []*client {
 	out := make([]*client, n)
 	for i := range out {
 		out[i] = &client{sim: s, tokens: clientTokens, rand: &lockedRand{rand: rand.New(rand.NewPCG(simSeed, uint64(i)+10))}}
@@ -176,10 +176,9 @@ func (s *sim) clients(n int) []*client {
 	return out
 }
 
-// arrive makes arrivals at a rate per second for a time, at random instants,
-// and calls each in a goroutine of its own.
-func (s *sim) arrive(rate float64, passed time.Duration, call func(n int)) {
-	end := time.Now().Add(passed)
+// generateLoad starts calls as a Poisson process of rate per second, for the given duration.
+func (s *simulation) generateLoad(rate float64, duration time.Duration, call func(n int)) {
+	end := time.Now().Add(duration)
 	for n := 0; ; n++ {
 		time.Sleep(time.Duration(s.rand.ExpFloat64() / rate * float64(time.Second)))
 		if !time.Now().Before(end) {
@@ -189,35 +188,34 @@ func (s *sim) arrive(rate float64, passed time.Duration, call func(n int)) {
 	}
 }
 
-// goodput is how many calls were answered in time from second from until to,
-// per second.
-func (s *sim) goodput(from, to int) float64 {
+// goodput returns the successful calls per second during the seconds [from, to).
+func (s *simulation) goodput(from, to int) float64 {
 	total := int64(0)
 	for second := from; second < to; second++ {
-		for class := range s.good[second] {
-			total += s.good[second][class].Load()
+		for class := range s.succeeded[second] {
+			total += s.succeeded[second][class].Load()
 		}
 	}
 	return float64(total) / float64(to-from)
 }
 
-func (s *sim) second() int { return int(time.Since(s.began) / time.Second) }
+func (s *simulation) second() int { return int(time.Since(s.start) / time.Second) }
 
-// finish waits for all calls, and demands that nothing was leaked.
-func (s *sim) finish() {
+// finish waits for all calls and checks that none leaked a slot.
+func (s *simulation) finish() {
 	s.calls.Wait()
 	s.store.close()
-	demandIdle(s.t, s.limiter)
+	assertIdle(s.t, s.limiter)
 }
 
-func demandIdle(t *testing.T, l *Limiter) {
+func assertIdle(t *testing.T, l *Limiter) {
 	t.Helper()
 	if l.InFlight() != 0 || l.Working() != 0 {
-		t.Errorf("after all calls %d have room and %d a slot", l.InFlight(), l.Working())
+		t.Errorf("after all calls: %d in flight and %d holding a slot, want 0 and 0", l.InFlight(), l.Working())
 	}
 	for c := range Class(Classes) {
 		if n := l.Queued(c); n != 0 || l.mu.byClass[c] != 0 {
-			t.Errorf("after all calls %d of class %v are queued and %d have a slot", n, c, l.mu.byClass[c])
+			t.Errorf("after all calls: %d of class %v queued and %d holding a slot, want 0 and 0", n, c, l.mu.byClass[c])
 		}
 	}
 }

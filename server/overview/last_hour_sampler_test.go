@@ -17,57 +17,58 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// TestRing: each step has what came within it, and after Steps it is forgotten.
-func TestRing(t *testing.T) {
+// push takes running totals. series returns the increase in each of the last Steps steps.
+func TestRingKeepsTheIncrementsOfTheLatestSteps(t *testing.T) {
 	t.Parallel()
 	var r ring
 	if r.series() != [Steps]counts{} {
-		t.Error("an empty ring counts something")
+		t.Error("an empty ring has nonzero counts")
 	}
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	var now counts
-	var came []counts
+	var totals counts
+	var increments []counts
 	for range 3*Steps + rng.IntN(Steps) {
 		var c counts
 		for d := range c {
 			c[d] = rng.Int64N(3)
-			now[d] += c[d]
+			totals[d] += c[d]
 		}
-		came = append(came, c)
-		r.push(now)
-		want := slices.Clone(came[max(0, len(came)-Steps):])
+		increments = append(increments, c)
+		r.push(totals)
+		want := slices.Clone(increments[max(0, len(increments)-Steps):])
 		got := r.series()
 		if !slices.Equal(got[Steps-len(want):], want) || len(want) < Steps && got[0] != (counts{}) {
-			t.Fatalf("after %d steps: %v, want %v", len(came), got, want)
+			t.Fatalf("after %d steps: %v, want %v", len(increments), got, want)
 		}
 	}
 }
 
-func TestQuantile(t *testing.T) {
+func TestQuantileInterpolatesObservationsSinceTheLastSample(t *testing.T) {
 	t.Parallel()
 	bounds := []float64{1, 2, 4}
 	none := &histogram{}
+	// A histogram is {bucket bounds, cumulative counts, total count}.
 	for name, row := range map[string]struct {
 		h, before *histogram
 		q, want   float64
 	}{
-		"none":              {none, none, 0.5, 0},
-		"evenly in one":     {&histogram{bounds, []uint64{10, 10, 10}, 10}, none, 0.5, 0.5},
-		"in the second":     {&histogram{bounds, []uint64{5, 10, 10}, 10}, none, 0.75, 1.5},
-		"beyond the last":   {&histogram{bounds, []uint64{0, 0, 0}, 10}, none, 0.5, 4},
-		"only the new ones": {&histogram{bounds, []uint64{10, 10, 20}, 20}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 3},
-		"nothing new":       {&histogram{bounds, []uint64{10, 10, 10}, 10}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 0},
-		"started anew":      {&histogram{bounds, []uint64{1, 1, 1}, 1}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 0},
+		"no observations":             {none, none, 0.5, 0},
+		"all in the first bucket":     {&histogram{bounds, []uint64{10, 10, 10}, 10}, none, 0.5, 0.5},
+		"in the second bucket":        {&histogram{bounds, []uint64{5, 10, 10}, 10}, none, 0.75, 1.5},
+		"above the last bound":        {&histogram{bounds, []uint64{0, 0, 0}, 10}, none, 0.5, 4},
+		"only new observations count": {&histogram{bounds, []uint64{10, 10, 20}, 20}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 3},
+		"no new observations":         {&histogram{bounds, []uint64{10, 10, 10}, 10}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 0},
+		"histogram was reset":         {&histogram{bounds, []uint64{1, 1, 1}, 1}, &histogram{bounds, []uint64{10, 10, 10}, 10}, 0.5, 0},
 	} {
 		if got := row.h.quantile(row.before, row.q); math.Abs(got-row.want) > 1e-9 {
-			t.Errorf("%s: %v, want %v", name, got, row.want)
+			t.Errorf("%s: quantile = %v, want %v", name, got, row.want)
 		}
 	}
 }
 
-// stepped is a meter whose steps end when a test says so.
-func stepped(t *testing.T, gatherer prometheus.Gatherer) (*Meter, func()) {
+// newSteppedMeter returns a meter and a function that ends its current sampling step.
+func newSteppedMeter(t *testing.T, gatherer prometheus.Gatherer) (*Meter, func()) {
 	t.Helper()
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	m, err := New(Config{Gatherer: gatherer, Clock: func() time.Time { return now }, Pause: func(context.Context, time.Duration) error { return context.Canceled }})
@@ -77,46 +78,43 @@ func stepped(t *testing.T, gatherer prometheus.Gatherer) (*Meter, func()) {
 	return m, func() { now = now.Add(StepDefault); m.step() }
 }
 
-// TestSeries: a tenant sees its own claims in the step that they came in, and the server
-// all of them.
-func TestSeries(t *testing.T) {
+func TestTenantSeesItsOwnClaimsAndServerSeesAll(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
-	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.001, .01, .1}}, []string{"method"})
+	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.001, .01, .1}}, []string{"method"})
 	up := prometheus.NewGauge(prometheus.GaugeOpts{Name: "warifu_store_up"})
 	hidden := prometheus.NewGauge(prometheus.GaugeOpts{Name: "warifu_secret"})
-	registry.MustRegister(times, up, hidden)
-	m, step := stepped(t, registry)
+	registry.MustRegister(latency, up, hidden)
+	m, step := newSteppedMeter(t, registry)
 	m.Add(1, claim.Granted, 2)
 	m.Add(2, claim.Duplicate, 200)
-	times.WithLabelValues("Claim").Observe(.005)
-	times.WithLabelValues("ListClaims").Observe(5)
+	latency.WithLabelValues("Claim").Observe(.005)
+	latency.WithLabelValues("ListClaims").Observe(5)
 	step()
 	m.Add(1, claim.Granted, 1)
 	up.Set(1)
 	step()
 	got, counted := m.Tenant(1)
 	if last := got.Claims[Steps-2:]; !counted || last[0] != ([Decisions]int64{claim.Granted: 2}) || last[1] != ([Decisions]int64{claim.Granted: 1}) || got.Step != StepDefault {
-		t.Errorf("%v", last)
+		t.Errorf("tenant 1's last two steps = %v, want 2 grants and then 1, in steps of the default length", last)
 	}
 	if got, counted := m.Tenant(3); !counted || got.Claims != [Steps][Decisions]int64{} {
-		t.Error("a tenant that claimed nothing has claims")
+		t.Error("an idle tenant is untracked or has claims, want tracked with none")
 	}
-	all, p50, p99, now := m.Server()
+	all, p50, p99, figures := m.Server()
 	if last := all.Claims[Steps-2:]; last[0] != ([Decisions]int64{claim.Granted: 2, claim.Duplicate: 200}) || last[1] != ([Decisions]int64{claim.Granted: 1}) {
-		t.Errorf("%v", last)
+		t.Errorf("server's last two steps = %v, want 2 grants and 200 duplicates, then 1 grant", last)
 	}
 	if p50[Steps-2] < .001 || p99[Steps-2] > .01 || p50[Steps-1] != 0 {
-		t.Errorf("%v %v", p50[Steps-2:], p99[Steps-2:])
+		t.Errorf("p50 = %v, p99 = %v, want 1-10 ms (ListClaims is excluded), then 0", p50[Steps-2:], p99[Steps-2:])
 	}
-	if !slices.Equal(now, []Figure{{"store_up", 1}}) {
-		t.Errorf("%v", now)
+	if !slices.Equal(figures, []Figure{{"store_up", 1}}) {
+		t.Errorf("figures = %v, want only store_up = 1", figures)
 	}
 }
 
-// TestBreakerFigure: of gauges of which one is always 1, the figure is whether it is
-// another than the good one.
-func TestBreakerFigure(t *testing.T) {
+// The breaker exports one gauge per state, and exactly one of them is 1.
+func TestBreakerFigureIsOneUnlessTheBreakerIsClosed(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[string]float64{"closed": 0, "half_open": 1, "open": 1} {
 		registry := prometheus.NewRegistry()
@@ -126,21 +124,20 @@ func TestBreakerFigure(t *testing.T) {
 			states.WithLabelValues(each).Set(0)
 		}
 		states.WithLabelValues(state).Set(1)
-		m, step := stepped(t, registry)
+		m, step := newSteppedMeter(t, registry)
 		step()
-		if _, _, _, now := m.Server(); !slices.Equal(now, []Figure{{"breaker_state", want}}) {
-			t.Errorf("%s: %v, want %v", state, now, want)
+		if _, _, _, figures := m.Server(); !slices.Equal(figures, []Figure{{"breaker_state", want}}) {
+			t.Errorf("breaker %s: figures = %v, want breaker_state = %v", state, figures, want)
 		}
 	}
 }
 
-// TestOneStep: whoever looks while steps end sees claims and their times in the same ones.
-func TestOneStep(t *testing.T) {
+func TestConcurrentReaderSeesClaimsAndLatencyInTheSameStep(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
-	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.01}}, []string{"method"})
-	registry.MustRegister(times)
-	m, step := stepped(t, registry)
+	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.01}}, []string{"method"})
+	registry.MustRegister(latency)
+	m, step := newSteppedMeter(t, registry)
 	var stepping sync.WaitGroup
 	ended := make(chan struct{})
 	stepping.Go(func() {
@@ -148,7 +145,7 @@ func TestOneStep(t *testing.T) {
 		for i := range 1000 {
 			if i%2 == 0 {
 				m.Add(1, claim.Granted, 1)
-				times.WithLabelValues("Claim").Observe(.005)
+				latency.WithLabelValues("Claim").Observe(.005)
 			}
 			step()
 		}
@@ -158,7 +155,7 @@ func TestOneStep(t *testing.T) {
 		all, p50, _, _ := m.Server()
 		for i := range all.Claims {
 			if (all.Claims[i][claim.Granted] > 0) != (p50[i] > 0) {
-				t.Fatalf("step %d has %d claims, and half of them took %v s", i, all.Claims[i][claim.Granted], p50[i])
+				t.Fatalf("step %d has %d claims and p50 = %v s, want both zero or both nonzero", i, all.Claims[i][claim.Granted], p50[i])
 			}
 		}
 		select {
@@ -169,10 +166,9 @@ func TestOneStep(t *testing.T) {
 	}
 }
 
-// TestManyTenants: those that find no place are told so, and counted in the whole.
-func TestManyTenants(t *testing.T) {
+func TestTenantsBeyondTheLimitCountOnlyInTheServerTotal(t *testing.T) {
 	t.Parallel()
-	m, step := stepped(t, prometheus.NewRegistry())
+	m, step := newSteppedMeter(t, prometheus.NewRegistry())
 	const many = 4 * tenantsMax
 	var counting sync.WaitGroup
 	for range 4 {
@@ -184,38 +180,36 @@ func TestManyTenants(t *testing.T) {
 	}
 	counting.Wait()
 	step()
-	placed := 0
+	tracked := 0
 	for id := range claim.TenantID(many) {
 		got, counted := m.Tenant(id + 1)
 		want := int64(0)
 		if counted {
-			placed++
+			tracked++
 			want = 4
 		}
 		if n := got.Claims[Steps-1][claim.Granted]; n != want {
-			t.Fatalf("tenant %d, counted %v: %d", id+1, counted, n)
+			t.Fatalf("tenant %d (tracked: %v) has %d grants, want %d", id+1, counted, n, want)
 		}
 	}
-	if placed < tenantsMax*9/10 || placed > tenantsMax {
-		t.Errorf("%d tenants have a place", placed)
+	if tracked < tenantsMax*9/10 || tracked > tenantsMax {
+		t.Errorf("%d tenants are tracked, want 90-100%% of %d", tracked, tenantsMax)
 	}
 	if all, _, _, _ := m.Server(); all.Claims[Steps-1][claim.Granted] != 4*many {
-		t.Errorf("%d in all", all.Claims[Steps-1][claim.Granted])
+		t.Errorf("server total = %d grants, want %d", all.Claims[Steps-1][claim.Granted], 4*many)
 	}
 }
 
-// TestRun: a step ends after each pause, until the context does.
-// TestPlacesBecomeFree: whoever claims nothing for an hour makes room, is counted anew
-// when they come back, and takes nobody's counts along.
-func TestPlacesBecomeFree(t *testing.T) {
+// A tenant that returns starts from zero, and does not inherit another tenant's counts.
+func TestTenantIdleForAnHourFreesItsSlot(t *testing.T) {
 	t.Parallel()
-	m, step := stepped(t, prometheus.NewRegistry())
-	const stays = 1
-	for id := claim.TenantID(stays); id <= 3*tenantsMax; id++ {
+	m, step := newSteppedMeter(t, prometheus.NewRegistry())
+	const activeTenant = 1
+	for id := claim.TenantID(activeTenant); id <= 3*tenantsMax; id++ {
 		m.Add(id, claim.Granted, 1)
 	}
 	uncounted := func() (n int) {
-		for id := claim.TenantID(stays); id <= 3*tenantsMax; id++ {
+		for id := claim.TenantID(activeTenant); id <= 3*tenantsMax; id++ {
 			if _, counted := m.Tenant(id); !counted {
 				n++
 			}
@@ -224,65 +218,63 @@ func TestPlacesBecomeFree(t *testing.T) {
 	}
 	before := uncounted()
 	for range Steps + 1 {
-		m.Add(stays, claim.Duplicate, 1)
+		m.Add(activeTenant, claim.Duplicate, 1)
 		step()
 	}
 	if after := uncounted(); before < tenantsMax || after != 0 {
-		t.Errorf("%d had no place, and an hour later %d", before, after)
+		t.Errorf("untracked tenants = %d, and %d an hour later; want at least %d, then 0", before, after, tenantsMax)
 	}
 	m.Add(7, claim.Granted, 5)
 	step()
-	for id, want := range map[claim.TenantID][Decisions]int64{7: {claim.Granted: 5}, stays: {}, 8: {}} {
+	for id, want := range map[claim.TenantID][Decisions]int64{7: {claim.Granted: 5}, activeTenant: {}, 8: {}} {
 		got, _ := m.Tenant(id)
 		if got.Claims[Steps-1] != want {
-			t.Errorf("tenant %d: %v", id, got.Claims[Steps-1])
+			t.Errorf("tenant %d's last step = %v, want %v", id, got.Claims[Steps-1], want)
 		}
 	}
-	if got, _ := m.Tenant(stays); got.Claims[Steps-2] != ([Decisions]int64{claim.Duplicate: 1}) {
-		t.Errorf("who went on claiming: %v", got.Claims[Steps-2])
+	if got, _ := m.Tenant(activeTenant); got.Claims[Steps-2] != ([Decisions]int64{claim.Duplicate: 1}) {
+		t.Errorf("the active tenant's previous step = %v, want 1 duplicate", got.Claims[Steps-2])
 	}
 }
 
-// TestFirstClaim: a place that was taken is not taken away before its first claim is
-// counted.
-func TestFirstClaim(t *testing.T) {
+// The test pauses Add for over an hour between taking the slot and counting the claim.
+func TestNewSlotIsNotFreedBeforeItsFirstClaimIsCounted(t *testing.T) {
 	t.Parallel()
-	m, step := stepped(t, prometheus.NewRegistry())
-	place, _ := m.lookup(1, true)
+	m, step := newSteppedMeter(t, prometheus.NewRegistry())
+	slot, _ := m.lookup(1, true)
 	for range Steps + 2 {
 		step()
 	}
-	place.current[claim.Granted].Add(1)
+	slot.current[claim.Granted].Add(1)
 	step()
 	if got, _ := m.Tenant(1); got.Claims[Steps-1] != ([Decisions]int64{claim.Granted: 1}) {
-		t.Errorf("%v", got.Claims[Steps-1])
+		t.Errorf("last step = %v, want 1 grant", got.Claims[Steps-1])
 	}
 }
 
-// TestClockJumps: whatever the clock does, what was counted is in one step, once.
-func TestClockJumps(t *testing.T) {
+func TestClaimsAreCountedOnceWhenTheClockJumps(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	m, err := New(Config{Gatherer: prometheus.NewRegistry(), Clock: func() time.Time { return now }, Pause: func(context.Context, time.Duration) error { return context.Canceled }})
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := now
+	start := now
 	for i, jump := range []time.Duration{StepDefault, -time.Hour, 3 * time.Hour, 0} {
 		now = now.Add(jump)
 		m.Add(1, claim.Granted, i+1)
 		m.step()
 		got, _ := m.Tenant(1)
 		if got.Claims[Steps-1] != ([Decisions]int64{claim.Granted: int64(i + 1)}) || !got.Until.Equal(now) {
-			t.Errorf("after %v: %v at %v", jump, got.Claims[Steps-1], got.Until)
+			t.Errorf("after a jump of %v: last step = %v until %v, want %d grants until %v", jump, got.Claims[Steps-1], got.Until, i+1, now)
 		}
 	}
-	if !m.Since().Equal(began) {
-		t.Errorf("since %v", m.Since())
+	if !m.Since().Equal(start) {
+		t.Errorf("Since() = %v, want %v", m.Since(), start)
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestRunEndsAStepAfterEachPauseUntilCanceled(t *testing.T) {
 	t.Parallel()
 	pauses := 0
 	m, err := New(Config{Gatherer: prometheus.NewRegistry(), Clock: time.Now, Step: time.Minute, Pause: func(_ context.Context, d time.Duration) error {
@@ -299,25 +291,24 @@ func TestRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, _ := m.Tenant(1); got.Claims[Steps-3][claim.Granted] != 1 {
-		t.Error("three steps did not end")
+		t.Error("the grant is not three steps old after three pauses")
 	}
 	if _, err := New(Config{}); err == nil {
-		t.Error("a configuration of nothing is taken")
+		t.Error("New accepted an empty Config")
 	}
 }
 
-// TestGatherFails: what could be gathered is shown.
-func TestGatherFails(t *testing.T) {
+func TestClaimsAreCountedWhenGatheringMetricsFails(t *testing.T) {
 	t.Parallel()
-	m, step := stepped(t, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return nil, errors.New("away") }))
+	m, step := newSteppedMeter(t, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return nil, errors.New("away") }))
 	m.Add(1, claim.Granted, 1)
 	step()
 	if got, _ := m.Tenant(1); got.Claims[Steps-1][claim.Granted] != 1 {
-		t.Error("nothing was counted")
+		t.Error("the last step does not have the 1 grant that was added")
 	}
 }
 
-func BenchmarkAdd(b *testing.B) {
+func BenchmarkParallelAddForOneTenant(b *testing.B) {
 	m, err := New(Config{Gatherer: prometheus.NewRegistry(), Clock: time.Now, Pause: func(context.Context, time.Duration) error { return nil }})
 	if err != nil {
 		b.Fatal(err)
@@ -333,21 +324,21 @@ func BenchmarkAdd(b *testing.B) {
 func TestMetricsAreGatheredOnRequestAndOncePerStep(t *testing.T) {
 	t.Parallel()
 	gathered := 0
-	m, step := stepped(t, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { gathered++; return nil, nil }))
-	times := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.001, .01, .1}}, []string{"method"})
-	m.sampler.Latency = func(method string) prometheus.Metric { return times.WithLabelValues(method).(prometheus.Metric) }
+	m, step := newSteppedMeter(t, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { gathered++; return nil, nil }))
+	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: durationFamily, Buckets: []float64{.001, .01, .1}}, []string{"method"})
+	m.sampler.Latency = func(method string) prometheus.Metric { return latency.WithLabelValues(method).(prometheus.Metric) }
 	for round := range 2 {
 		step()
 		m.Add(1, claim.Granted, 60)
-		times.WithLabelValues("BatchClaim").Observe(.05)
+		latency.WithLabelValues("BatchClaim").Observe(.05)
 		step()
 		if rate, p99 := m.LatestStep(); rate != 2 || p99 <= .01 || p99 > .1 || gathered != round {
-			t.Errorf("%v claims per second, p99 %v, after %d gatherings", rate, p99, gathered)
+			t.Errorf("%v claims/s, p99 %v s, %d Gather calls; want 2 claims/s, 10-100 ms, %d calls", rate, p99, gathered, round)
 		}
 		m.Server()
 		m.Server()
 		if gathered != round+1 {
-			t.Errorf("%d gatherings for requests in %d steps", gathered, round+1)
+			t.Errorf("%d Gather calls after requests in %d steps, want one per step", gathered, round+1)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTokenIsBound(t *testing.T) {
+func TestTokenOpensOnlyUnmodifiedWithTheSameKeyAndContext(t *testing.T) {
 	t.Parallel()
 	s, other := New(bytes.Repeat([]byte{1}, KeyBytesMin)), New(bytes.Repeat([]byte{2}, KeyBytesMin))
 	parts := func(texts ...string) (out [][]byte) {
@@ -17,29 +17,29 @@ func TestTokenIsBound(t *testing.T) {
 	}
 	token := s.Seal([]byte("cursor"), parts("tenant", "ab", "c")...)
 	if got, ok := s.Open(token, parts("tenant", "ab", "c")...); !ok || string(got) != "cursor" {
-		t.Fatalf("its own token opens to %q, %v", got, ok)
+		t.Fatalf("Open = %q, %v, want the cursor", got, ok)
 	}
 	for name, bound := range map[string][][]byte{
-		"another tenant": parts("tenanT", "ab", "c"), "parts cut elsewhere": parts("tenant", "a", "bc"),
-		"parts joined": parts("tenant", "abc"), "a part more": parts("tenant", "ab", "c", ""), "nothing": nil,
+		"another tenant": parts("tenanT", "ab", "c"), "parts split differently": parts("tenant", "a", "bc"),
+		"parts joined": parts("tenant", "abc"), "an extra part": parts("tenant", "ab", "c", ""), "nothing": nil,
 	} {
 		if _, ok := s.Open(token, bound...); ok {
-			t.Errorf("opens for %s", name)
+			t.Errorf("the token opens in a different context: %s", name)
 		}
 	}
 	if _, ok := other.Open(token, parts("tenant", "ab", "c")...); ok {
-		t.Error("opens with another key")
+		t.Error("the token opens with another key")
 	}
 	for i := range token {
 		flipped := []byte(token)
 		flipped[i] ^= 1
 		if _, ok := s.Open(string(flipped), parts("tenant", "ab", "c")...); ok {
-			t.Errorf("opens with character %d changed", i)
+			t.Errorf("the token opens with character %d changed", i)
 		}
 	}
 	for _, bad := range []string{"", "!", "AAAA", token + "=", strings.Repeat("A", CharsMax+1)} {
 		if _, ok := s.Open(bad, parts("tenant", "ab", "c")...); ok {
-			t.Errorf("%.20q opens", bad)
+			t.Errorf("the malformed token %.20q opens", bad)
 		}
 	}
 }

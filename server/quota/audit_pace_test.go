@@ -8,7 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestUrgentDelay(t *testing.T) {
+// An audit recounts a tenant's usage from the store in steps. An urgent audit delays
+// each step by an amount that depends on the last step and on the claims per second.
+func TestUrgentAuditDelayGrowsWithLoadAndStoreLatency(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
@@ -26,32 +28,31 @@ func TestUrgentDelay(t *testing.T) {
 		"OnlyNewerRecords":  {auditStep{5 * ms, 1000, 0}, 1000, 15 * ms},
 	} {
 		if got := c.step.urgentDelay(c.claimRate); got != c.want {
-			t.Errorf("%s: %v, want %v", name, got, c.want)
+			t.Errorf("%s: delay = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
-// TestUrgentAuditYieldsToClaims: another tenant's claims slow the audit, and it speeds up when they end.
-func TestUrgentAuditYieldsToClaims(t *testing.T) {
+func TestUrgentAuditSlowsDownOnlyWhileClaimsArrive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const records = 12_000
-		w := newWorld(t, 1)
-		w.fill(1, "mail", records)
-		a := w.replica("a")
-		duplicate := request("e")
-		for range 200 { // 2,000 a second for 2 s; the audit begins after 1.2 s
+		w := newCluster(t, 1)
+		w.insertRecords(1, "mail", records)
+		server := w.startReplica("a")
+		duplicate := claimRequest("e")
+		for range 200 { // another tenant claims 2,000 a second for 2 s; the audit starts after 1.2 s
 			for range 20 {
-				a.quotas.NoteClaim(2, &duplicate, &claim.Answer{Decision: claim.Duplicate})
+				server.quotas.NoteClaim(2, &duplicate, &claim.Answer{Decision: claim.Duplicate})
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := a.Stats().Steps; got != 2 {
-			t.Errorf("%d steps under load, want 2", got)
+		if got := server.Stats().Steps; got != 2 {
+			t.Errorf("%d audit steps under load, want 2", got)
 		}
 		time.Sleep(time.Second)
-		if u := a.usage(); u.Keys != records || u.Report == nil {
-			t.Errorf("a second after the load: %+v", u)
+		if u := server.usage(); u.Keys != records || u.Report == nil {
+			t.Errorf("a second after the load: usage = %+v, want a finished audit of %d keys", u, records)
 		}
 	})
 }
@@ -59,23 +60,23 @@ func TestUrgentAuditYieldsToClaims(t *testing.T) {
 func TestFirstClaimStartsANewTenantsAudit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2)
+		w := newCluster(t, 2)
 		all := w.tenants()
-		w.set(func() { w.mu.tenants = all[:1] })
-		a := w.replica("a")
+		w.withLock(func() { w.mu.tenants = all[:1] })
+		server := w.startReplica("a")
 		time.Sleep(2 * time.Second) // the first tenant's audit has ended
-		w.set(func() { w.mu.tenants = all })
-		first := request("e")
-		a.quotas.NoteClaim(2, &first, &claim.Answer{Decision: claim.Granted, Lease: first.Lease})
+		w.withLock(func() { w.mu.tenants = all })
+		first := claimRequest("e")
+		server.quotas.NoteClaim(2, &first, &claim.Answer{Decision: claim.Granted, Lease: first.Lease})
 		time.Sleep(1500 * time.Millisecond)
-		if got := a.Stats().Tenants; got != 2 {
+		if got := server.Stats().Tenants; got != 2 {
 			t.Errorf("%d tenants were audited, want 2", got)
 		}
 	})
 }
 
-// TestCompactionFreesAStepsBins: an audit compacts after each step, and may meet hundreds of consumers.
-func TestCompactionFreesAStepsBins(t *testing.T) {
+// An audit compacts after each step and may see hundreds of consumers, so spare capacity adds up.
+func TestCompactionReleasesTheMemoryOfMergedBins(t *testing.T) {
 	t.Parallel()
 	h := histogram{}
 	for i := range claim.Time(urgentStepMax) {
@@ -83,6 +84,6 @@ func TestCompactionFreesAStepsBins(t *testing.T) {
 	}
 	h.compact(0, auditConsumersMax)
 	if bins := h["mail"]; len(bins) <= consumerBinsMax/2 || len(bins) > consumerBinsMax || cap(bins) > 4*consumerBinsMax || h.total(0).Keys != urgentStepMax {
-		t.Errorf("%d bins with room for %d hold %+v", len(bins), cap(bins), h.total(0))
+		t.Errorf("%d bins (capacity %d) hold %+v, want all %d keys in about %d bins with at most 4 times the capacity", len(bins), cap(bins), h.total(0), urgentStepMax, consumerBinsMax)
 	}
 }

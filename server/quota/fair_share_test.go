@@ -11,10 +11,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-func TestFits(t *testing.T) {
+func TestFairShareAppliesOnlyWhenTenantsCompeteForSlots(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		mine, all, limit int64
+		mine, all, limit int64 // this tenant's calls, all calls, and the concurrency limit
 		share            float64
 		alone, fits      bool
 	}{
@@ -28,20 +28,21 @@ func TestFits(t *testing.T) {
 		"a newcomer always fits":   {0, 10_000, 8, 0.5, false, true},
 	} {
 		if got := withinShare(row.mine, row.all, row.limit, row.share, row.alone); got != row.fits {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: withinShare = %v, want %v", name, got, row.fits)
 		}
 	}
 }
 
-func TestEnter(t *testing.T) {
+// The server has 4 slots, so a tenant's fair share is 2.
+func TestTenantOverItsShareIsRefusedWhileOthersAreActive(t *testing.T) {
 	t.Parallel()
-	q, clock := setup(t)
+	q, clock := newTestQuotas(t)
 	var slots []Slot
 	enter := func(id claim.TenantID, finishes, want bool) {
 		t.Helper()
 		s, ok := q.Enter(id, 4, finishes)
 		if ok != want {
-			t.Errorf("tenant %d enters: %v, want %v", id, ok, want)
+			t.Errorf("Enter(tenant %d) = %v, want %v", id, ok, want)
 		}
 		slots = append(slots, s)
 	}
@@ -49,7 +50,7 @@ func TestEnter(t *testing.T) {
 		enter(1, false, true) // alone
 	}
 	enter(2, false, true)
-	enter(1, false, false) // somebody else is there
+	enter(1, false, false) // tenant 2 is active now
 	enter(1, true, true)   // finishing is never refused
 	enter(2, false, true)
 	enter(2, false, false)
@@ -62,36 +63,34 @@ func TestEnter(t *testing.T) {
 		slots[i].Leave() // only the first counts
 	}
 	if all := q.fair.mu.all; all != 0 || q.entry(1).running != 0 || q.entry(2).running != 0 {
-		t.Errorf("%d calls are still inside", all)
+		t.Errorf("after every Leave: %d calls are running, want 0 in total and for each tenant", all)
 	}
 	if e := ShareExceeded(); !e.Over() || e.RetryAfter <= 0 {
-		t.Errorf("%+v", e)
+		t.Errorf("ShareExceeded() = %+v, want a refusal with a retry delay", e)
 	}
 }
 
-// TestNoisyTenant: a tenant that sends three times what the server can do
-// leaves the p50 of the others within 20 %; without shares it does not, and
-// then this test would prove nothing.
-func TestNoisyTenant(t *testing.T) {
+// One tenant sends three times the server's capacity. The p50 latency of the others
+// must stay within 20%. A control run without shares proves that the load is real.
+func TestNoisyTenantBarelySlowsTheOthers(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	for _, quiet := range []time.Duration{33 * time.Millisecond, 200 * time.Millisecond, time.Second} {
-		base := simulate(t, seed, quiet, 0, ShareDefault)
-		fair := simulate(t, seed, quiet, 3, ShareDefault)
-		free := simulate(t, seed, quiet, 3, 1e6)
-		t.Logf("a call every %v: p50 %v alone, %v beside a noisy tenant, %v without shares", quiet, base, fair, free)
+		base := simulateQuietP50(t, seed, quiet, 0, ShareDefault)
+		fair := simulateQuietP50(t, seed, quiet, 3, ShareDefault)
+		unshared := simulateQuietP50(t, seed, quiet, 3, 1e6)
+		t.Logf("a call every %v: p50 %v alone, %v beside a noisy tenant, %v without shares", quiet, base, fair, unshared)
 		if fair > base*12/10 {
-			t.Errorf("a call every %v: p50 is %v, and %v alone", quiet, fair, base)
+			t.Errorf("a call every %v: p50 = %v, want within 20%% of the %v without noise", quiet, fair, base)
 		}
-		if free < base*2 {
-			t.Errorf("a call every %v: without shares p50 is %v: the simulation does not load", quiet, free)
+		if unshared < base*2 {
+			t.Errorf("a call every %v: p50 without shares = %v, want it doubled; the simulated load is too low", quiet, unshared)
 		}
 	}
 }
 
-// The simulated server: slots of one service time each, and a queue before
-// them that is bounded and first come, first served, which is the worst for
-// whoever comes late.
+// The simulated server has a fixed number of slots behind a bounded FIFO queue.
+// FIFO is the worst order for a quiet tenant's latency.
 const (
 	simSlots   = 16
 	simService = 16 * time.Millisecond // a tenth less to a tenth more
@@ -100,11 +99,11 @@ const (
 )
 
 type simEvent struct {
-	at    time.Duration
-	who   claim.TenantID
-	ends  bool // of a call; otherwise one arrives
-	came  time.Duration
-	place Slot
+	at        time.Duration
+	tenant    claim.TenantID
+	ends      bool // a call ends; otherwise a call arrives
+	arrivedAt time.Duration
+	slot      Slot
 }
 
 type simEvents []simEvent
@@ -119,9 +118,9 @@ func (e *simEvents) Pop() any {
 	return last
 }
 
-// simulate returns the p50 of ten quiet tenants, each with a call every quiet
-// on average, beside a tenant that sends noise times what the server can do.
-func simulate(t *testing.T, seed uint64, quiet time.Duration, noise, share float64) time.Duration {
+// simulateQuietP50 returns the p50 latency of ten tenants that each call at a mean
+// interval of quiet, while another tenant sends noise times the server's capacity.
+func simulateQuietP50(t *testing.T, seed uint64, quiet time.Duration, noise, share float64) time.Duration {
 	t.Helper()
 	var now time.Duration
 	q, err := New(Config{Monotonic: func() time.Duration { return now }})
@@ -129,28 +128,28 @@ func simulate(t *testing.T, seed uint64, quiet time.Duration, noise, share float
 		t.Fatal(err)
 	}
 	q.fair.share = share
-	draw := rand.New(rand.NewPCG(seed, 1))
-	every := func(mean time.Duration) time.Duration { return time.Duration(draw.ExpFloat64() * float64(mean)) }
+	rng := rand.New(rand.NewPCG(seed, 1))
+	exponential := func(mean time.Duration) time.Duration { return time.Duration(rng.ExpFloat64() * float64(mean)) }
 	const noisy = 99
-	pause := func(who claim.TenantID) time.Duration {
-		if who == noisy {
-			return every(time.Duration(float64(simService) / simSlots / noise))
+	nextInterval := func(tenant claim.TenantID) time.Duration {
+		if tenant == noisy {
+			return exponential(time.Duration(float64(simService) / simSlots / noise))
 		}
-		return every(quiet)
+		return exponential(quiet)
 	}
 	events := &simEvents{}
 	for who := claim.TenantID(1); who <= 10; who++ {
-		heap.Push(events, simEvent{at: pause(who), who: who})
+		heap.Push(events, simEvent{at: nextInterval(who), tenant: who})
 	}
 	if noise > 0 {
-		heap.Push(events, simEvent{who: noisy})
+		heap.Push(events, simEvent{tenant: noisy})
 	}
 	var queue []simEvent
-	var took []time.Duration
+	var latencies []time.Duration
 	busy := 0
 	start := func(e simEvent) {
 		busy++
-		e.at, e.ends = now+simService*9/10+time.Duration(draw.Int64N(int64(simService/5))), true
+		e.at, e.ends = now+simService*9/10+time.Duration(rng.Int64N(int64(simService/5))), true
 		heap.Push(events, e)
 	}
 	for events.Len() > 0 {
@@ -159,9 +158,9 @@ func simulate(t *testing.T, seed uint64, quiet time.Duration, noise, share float
 			break
 		}
 		if e.ends {
-			e.place.Leave()
-			if busy--; e.who != noisy {
-				took = append(took, now-e.came)
+			e.slot.Leave()
+			if busy--; e.tenant != noisy {
+				latencies = append(latencies, now-e.arrivedAt)
 			}
 			if len(queue) > 0 {
 				start(queue[0])
@@ -169,23 +168,23 @@ func simulate(t *testing.T, seed uint64, quiet time.Duration, noise, share float
 			}
 			continue
 		}
-		heap.Push(events, simEvent{at: now + max(pause(e.who), 1), who: e.who})
+		heap.Push(events, simEvent{at: now + max(nextInterval(e.tenant), 1), tenant: e.tenant})
 		var ok bool
-		if e.place, ok = q.Enter(e.who, simSlots, false); !ok {
+		if e.slot, ok = q.Enter(e.tenant, simSlots, false); !ok {
 			continue
 		}
-		switch e.came = now; {
+		switch e.arrivedAt = now; {
 		case busy < simSlots:
 			start(e)
 		case len(queue) < simQueue:
 			queue = append(queue, e)
 		default:
-			e.place.Leave() // shed
+			e.slot.Leave() // shed
 		}
 	}
-	slices.Sort(took)
-	if len(took) < 20 {
-		t.Fatalf("only %d calls were served", len(took))
+	slices.Sort(latencies)
+	if len(latencies) < 20 {
+		t.Fatalf("%d calls were served, want at least 20", len(latencies))
 	}
-	return took[len(took)/2]
+	return latencies[len(latencies)/2]
 }

@@ -14,18 +14,18 @@ import (
 
 var someTime = claim.FromTime(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
 
-// TestHistogramFollowsExpiry: over twice the retention of uneven traffic, the count
-// stays close to the unexpired records, and ends at zero.
-func TestHistogramFollowsExpiry(t *testing.T) {
+// The histogram counts keys in bins by expiry time. Uneven traffic runs for two
+// retention periods, and then everything expires.
+func TestHistogramStaysWithinOnePercentOfUnexpiredKeys(t *testing.T) {
 	t.Parallel()
-	draw := rand.New(rand.NewPCG(testseed.New(t), 1))
+	rng := rand.New(rand.NewPCG(testseed.New(t), 1))
 	const steps = 1000 // in one retention
 	h, now, want := histogram{}, someTime, int64(0)
 	added := make([]int64, 3*steps)
 	for i := range added {
 		now = now.Add(claim.RetentionDefault / steps)
 		if i < 2*steps {
-			added[i] = draw.Int64N(2000)
+			added[i] = rng.Int64N(2000)
 			expiry := now.Add(claim.RetentionDefault)
 			h.add("mail", bin{expiry, expiry, Counts{Keys: added[i]}})
 		}
@@ -35,17 +35,17 @@ func TestHistogramFollowsExpiry(t *testing.T) {
 		h.compact(now, ConsumersMax)
 		const onePercent = steps * 1000 / 100
 		if got := h.total(now).Keys; got < want-onePercent || got > want+onePercent || len(h["mail"]) > consumerBinsMax {
-			t.Fatalf("step %d: %d keys in %d bins, want %d", i, got, len(h["mail"]), want)
+			t.Fatalf("step %d: %d keys in %d bins, want about %d in at most consumerBinsMax bins", i, got, len(h["mail"]), want)
 		}
 	}
 	if len(h) != 0 {
-		t.Errorf("everything has expired: %+v", h)
+		t.Errorf("histogram = %+v after everything expired, want it empty", h)
 	}
 }
 
-// TestLedgerIsBounded: whatever names a tenant makes up, the totals stay, the largest
-// consumer is named, and the registry takes a full change of such ledgers.
-func TestLedgerIsBounded(t *testing.T) {
+// A ledger is a tenant's stored usage. With many long consumer names, encoding must
+// keep the totals and name the largest consumer, and a full batch must fit one registry change.
+func TestHugeLedgerKeepsItsTotalsAndFitsInTheRegistry(t *testing.T) {
 	t.Parallel()
 	name := func(i int) string { return fmt.Sprintf("%0*d", claim.ConsumerCharsMax, i) }
 	const consumers, each = 200, 1 << 40
@@ -71,14 +71,14 @@ func TestLedgerIsBounded(t *testing.T) {
 		got = got.plus(c.Counts)
 	}
 	if got != want || r.Consumers[0].Name != name(consumers-1) {
-		t.Errorf("%+v, want %+v; the largest is %q", got, want, r.Consumers[0].Name)
+		t.Errorf("decoded totals = %+v, want %+v; first consumer = %q, want number 199", got, want, r.Consumers[0].Name)
 	}
 	change := registry.Change{ID: registry.NewID()}
 	for id := claim.TenantID(1); id <= syncRowsMax; id++ {
 		change.Jobs = append(change.Jobs, registry.Put(registry.Job{ID: ledgerID(id), Tenant: id, Kind: JobKind, State: ledgerState, Params: params}))
 	}
 	if _, err := change.Prepare(); err != nil {
-		t.Errorf("the largest change: %v", err)
+		t.Errorf("the registry rejects a full batch of these ledgers: %v", err)
 	}
 }
 
@@ -88,10 +88,10 @@ func TestBinDecodesLikeAJSONArray(t *testing.T) {
 		var want [7]int64
 		wantErr := json.Unmarshal([]byte(text), &want)
 		if got, err := parseBin([]byte(text)); got != want || (err == nil) != (wantErr == nil) {
-			t.Errorf("%s: %v, %v; want %v, %v", text, got, err, want, wantErr)
+			t.Errorf("parseBin(%s) = %v, %v; want %v, %v", text, got, err, want, wantErr)
 		}
 	}
 	if got, err := json.Marshal(&bin{1, 3, Counts{Keys: -3, Bytes: 4, Completed: 5, Lapsed: 6, InDoubt: 7}}); string(got) != "[1,2,-3,4,5,6,7]" {
-		t.Errorf("encoded as %s, %v", got, err)
+		t.Errorf("encoded as %s (error %v), want [1,2,-3,4,5,6,7]", got, err)
 	}
 }

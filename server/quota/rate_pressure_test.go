@@ -7,66 +7,65 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestPeek: who was refused lately is looked at, nobody else is, and looking
-// charges nothing.
-func TestPeek(t *testing.T) {
+// Peek checks the rate limits without taking tokens. It applies only within a second
+// of a refusal, which Pressed reports.
+func TestPeekRefusesOnlyRecentlyRefusedTenantsAndChargesNothing(t *testing.T) {
 	t.Parallel()
-	const calm = shop + 1
-	q, clock := setup(t)
+	const otherTenant = testTenant + 1
+	q, clock := newTestQuotas(t)
 	l := &Limits{Requests: 1, Items: 1}
-	peek := func(when string, id claim.TenantID, one bool, want What) {
+	peek := func(when string, id claim.TenantID, singleClaim bool, want What) {
 		t.Helper()
-		e := q.Peek(id, l, one)
+		e := q.Peek(id, l, singleClaim)
 		if e.What != want || e.Over() && (e.RetryAfter <= 0 || e.RetryAfter > time.Second || e.Limit != 1) {
-			t.Errorf("%s: %+v, want %v", when, e, want)
+			t.Errorf("%s: Peek = %+v, want exceeded quota %v", when, e, want)
 		}
 	}
-	q.TakeItems(shop, l, claim.BatchItemsMax) // all there are
-	peek("before anybody was refused", shop, true, Nothing)
+	q.TakeItems(testTenant, l, claim.BatchItemsMax) // the whole burst
+	peek("before any refusal", testTenant, true, Nothing)
 	if q.Pressed() {
-		t.Error("pressed before anybody was refused")
+		t.Error("Pressed() = true before any refusal")
 	}
-	q.TakeItems(shop, l, 1)
-	peek("without items", shop, true, Items)
-	peek("a batch, which hears of each item", shop, false, Nothing)
-	peek("another tenant", calm, true, Nothing)
+	q.TakeItems(testTenant, l, 1)
+	peek("out of items", testTenant, true, Items)
+	peek("a batch, whose items are refused one by one", testTenant, false, Nothing)
+	peek("another tenant", otherTenant, true, Nothing)
 	for range 2 {
-		if e := q.TakeRequest(shop, l); e.Over() {
-			t.Errorf("a look has taken a request: %+v", e)
+		if e := q.TakeRequest(testTenant, l); e.Over() {
+			t.Errorf("a request within the burst was refused, so Peek took a token: %+v", e)
 		}
 	}
-	if e := q.TakeRequest(shop, l); !e.Over() {
-		t.Error("there are more requests than the burst")
+	if e := q.TakeRequest(testTenant, l); !e.Over() {
+		t.Error("a request beyond the burst was admitted")
 	}
-	peek("without requests", shop, false, Requests)
+	peek("out of requests", testTenant, false, Requests)
 	clock.now += pressureWindow - 1
-	peek("a moment before its token", shop, false, Requests)
+	peek("just before the next token", testTenant, false, Requests)
 	if !q.Pressed() {
-		t.Error("not pressed within a second of a refusal")
+		t.Error("Pressed() = false within a second of a refusal")
 	}
 	clock.now++
-	q.ChargeRequest(calm, l)
-	peek("after a second", shop, true, Nothing)
+	q.ChargeRequest(otherTenant, l)
+	peek("after a second", testTenant, true, Nothing)
 	if q.Pressed() {
-		t.Error("pressed a second after the last refusal")
+		t.Error("Pressed() = true a second after the last refusal")
 	}
 }
 
-// TestClaimsAtOnce: items and levels asked together are what they are apart.
-func TestClaimsAtOnce(t *testing.T) {
+func TestTakeClaimsEqualsTakeItemsFollowedByStanding(t *testing.T) {
 	t.Parallel()
-	a, _ := setup(t)
-	b, _ := setup(t)
+	combined, _ := newTestQuotas(t)
+	separate, _ := newTestQuotas(t)
 	l := &Limits{Items: 10, Keys: 700}
 	d := Delta{Keys: 300}
-	a.Note(shop, d)
-	b.Note(shop, d)
+	combined.Note(testTenant, d)
+	separate.Note(testTenant, d)
 	for _, want := range []int{1, 300, 300, 5} {
-		n, after, at := a.TakeClaims(shop, l, want)
-		m, later := b.TakeItems(shop, l, want)
-		other := b.Standing(shop, l, m)
+		n, after, at := combined.TakeClaims(testTenant, l, want)
+		m, later := separate.TakeItems(testTenant, l, want)
+		other := separate.Standing(testTenant, l, m)
 		if n != m || after != later || at != other {
-			t.Errorf("%d claims: %d, %v, %+v; apart %d, %v, %+v", want, n, after, at, m, later, other)
+			t.Errorf("TakeClaims(%d) = %d, %v, %+v; the separate calls returned %d, %v, %+v", want, n, after, at, m, later, other)
 		}
 	}
 }

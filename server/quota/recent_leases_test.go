@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// laggingStore counts one second in the past. It has five live leases between two times.
+// laggingStore reports counts that are one second old. It has five live leases from
+// granted until ended.
 type laggingStore struct{ granted, ended time.Time }
 
 func (s laggingStore) Tally(_ context.Context, step storage.TenantStep) (storage.Tallied, error) {
@@ -21,12 +22,13 @@ func (s laggingStore) Tally(_ context.Context, step storage.TenantStep) (storage
 	return out, nil
 }
 
+// The server notes a change at once. A stale count from the store must not undo it.
 func TestLaggingCountKeepsRecentChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
+		w := newCluster(t, 1)
 		store := laggingStore{granted: time.Now().Add(5050 * time.Millisecond), ended: time.Now().Add(15050 * time.Millisecond)}
-		a := w.start(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
+		a := w.startWithConfig(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
 		for _, change := range []struct {
 			at       time.Time
 			by, want int64
@@ -36,17 +38,18 @@ func TestLaggingCountKeepsRecentChanges(t *testing.T) {
 			for range 5 {
 				time.Sleep(400 * time.Millisecond)
 				if err := a.countUnfinished(t.Context(), 1); err != nil || a.usage().Live != change.want {
-					t.Errorf("%v after a change by %d: %d live leases, error %v", time.Since(change.at), change.by, a.usage().Live, err)
+					t.Errorf("%v after a change by %d: %d live leases (error %v), want %d", time.Since(change.at), change.by, a.usage().Live, err, change.want)
 				}
 			}
 		}
 	})
 }
 
-// doubtfulStore counts one second in the past. It has three claims in doubt, of which one is resolved.
-type doubtfulStore struct{ resolved time.Time }
+// laggingInDoubtStore reports counts that are one second old. It has three claims in
+// doubt, and one of them is resolved at the given time.
+type laggingInDoubtStore struct{ resolved time.Time }
 
-func (s doubtfulStore) Tally(context.Context, storage.TenantStep) (storage.Tallied, error) {
+func (s laggingInDoubtStore) Tally(context.Context, storage.TenantStep) (storage.Tallied, error) {
 	counts := storage.Counts{InDoubt: 3}
 	if time.Since(s.resolved) > time.Second {
 		counts.InDoubt--
@@ -57,15 +60,15 @@ func (s doubtfulStore) Tally(context.Context, storage.TenantStep) (storage.Talli
 func TestLaggingCountDoesNotBringBackAResolvedClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		store := doubtfulStore{resolved: time.Now().Add(5050 * time.Millisecond)}
-		a := w.start(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
+		w := newCluster(t, 1)
+		store := laggingInDoubtStore{resolved: time.Now().Add(5050 * time.Millisecond)}
+		a := w.startWithConfig(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
 		time.Sleep(time.Until(store.resolved))
 		a.quotas.Note(1, Delta{InDoubt: -1})
 		for range 5 {
 			time.Sleep(400 * time.Millisecond)
 			if err := a.countUnfinished(t.Context(), 1); err != nil || a.usage().InDoubt != 2 {
-				t.Errorf("after %v: %d in doubt, error %v", time.Since(store.resolved), a.usage().InDoubt, err)
+				t.Errorf("%v after the resolution: %d in doubt (error %v), want 2", time.Since(store.resolved), a.usage().InDoubt, err)
 			}
 		}
 	})

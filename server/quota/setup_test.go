@@ -11,12 +11,12 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// hand is a clock that is moved by hand.
-type hand struct{ now time.Duration }
+// manualClock is a monotonic clock that the test advances.
+type manualClock struct{ now time.Duration }
 
-func setup(t testing.TB) (*Quotas, *hand) {
+func newTestQuotas(t testing.TB) (*Quotas, *manualClock) {
 	t.Helper()
-	clock := &hand{now: time.Hour}
+	clock := &manualClock{now: time.Hour}
 	q, err := New(Config{Monotonic: func() time.Duration { return clock.now }})
 	if err != nil {
 		t.Fatal(err)
@@ -24,11 +24,11 @@ func setup(t testing.TB) (*Quotas, *hand) {
 	return q, clock
 }
 
-const shop = claim.TenantID(7)
+const testTenant = claim.TenantID(7)
 
-func request(event string) claim.Request {
+func claimRequest(event string) claim.Request {
 	return claim.Request{
-		Key:     claim.Key{Tenant: shop, Consumer: "mail", EventID: event},
+		Key:     claim.Key{Tenant: testTenant, Consumer: "mail", EventID: event},
 		Attempt: claim.AttemptID{1}, InsertBefore: claim.Never, Lease: 30 * time.Second, Policy: claim.DefaultPolicy(),
 	}
 }

@@ -23,12 +23,14 @@ func (c *unfinishedCounter) Tally(ctx context.Context, step storage.TenantStep) 
 	return c.Tallier.Tally(ctx, step)
 }
 
+// The console polls all 30 tenants every second. Only tenant 7 gets a claim, on another
+// server, so only its unfinished claims need a new count from the store.
 func TestSurveyCountsOnlyTenantsThatChanged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 30)
+		w := newCluster(t, 30)
 		store := &unfinishedCounter{Tallier: w}
-		console, busy := w.start(CensusConfig{Tenants: w.tenants, Owner: "console", Registry: w, Store: store}), w.replica("busy")
+		console, busy := w.startWithConfig(CensusConfig{Tenants: w.tenants, Owner: "console", Registry: w, Store: store}), w.startReplica("busy")
 		poll := func() {
 			for range 70 {
 				for _, tenant := range w.tenants() {
@@ -40,12 +42,12 @@ func TestSurveyCountsOnlyTenantsThatChanged(t *testing.T) {
 		poll()
 		store.calls.Store(0)
 
-		w.fill(7, "orders", 1)
-		r := request("orders0")
+		w.insertRecords(7, "orders", 1)
+		r := claimRequest("orders0")
 		busy.quotas.NoteClaim(7, &r, granted(r.Lease))
 		poll()
 		if u := console.quotas.Survey(7, &Limits{}); u.Keys != 1 || u.Live != 1 || store.calls.Load() > 3 {
-			t.Errorf("%+v after %d counts", u.Counts, store.calls.Load())
+			t.Errorf("usage = %+v after %d store counts, want 1 key and 1 lease after at most 3", u.Counts, store.calls.Load())
 		}
 	})
 }

@@ -7,15 +7,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestBucket(t *testing.T) {
+func TestTokenBucketRefillsAtItsRateWithBoundedBurstAndDebt(t *testing.T) {
 	t.Parallel()
 	type step struct {
-		at     time.Duration
-		rate   int64
-		take   int64
-		charge int64
-		got    int64
-		wait   time.Duration // for what was not got, or for one more
+		at        time.Duration
+		rate      int64 // tokens per second
+		take      int64
+		charge    int64 // tokens deducted even if that causes debt
+		wantTaken int64
+		wantWait  time.Duration // until the refused tokens, or else one more, are available
 	}
 	for name, steps := range map[string][]step{
 		"a burst of two seconds, then the rate": {
@@ -64,81 +64,80 @@ func TestBucket(t *testing.T) {
 			t.Parallel()
 			var b bucket
 			for i, s := range steps {
-				form := newBucketLimit(s.rate, 1)
-				b.refill(s.at, form)
-				if got := b.take(s.take); got != s.got {
-					t.Errorf("step %d: got %d, want %d", i, got, s.got)
+				limit := newBucketLimit(s.rate, 1)
+				b.refill(s.at, limit)
+				if got := b.take(s.take); got != s.wantTaken {
+					t.Errorf("step %d: took %d tokens, want %d", i, got, s.wantTaken)
 				}
 				if s.charge > 0 {
-					b.charge(s.charge, form)
+					b.charge(s.charge, limit)
 				}
-				if wait := b.wait(max(s.take-s.got, 1), form); wait != s.wait {
-					t.Errorf("step %d: wait %v, want %v", i, wait, s.wait)
+				if wait := b.wait(max(s.take-s.wantTaken, 1), limit); wait != s.wantWait {
+					t.Errorf("step %d: wait %v, want %v", i, wait, s.wantWait)
 				}
 			}
 		})
 	}
 }
 
-func TestItemsHaveABurstOfABatch(t *testing.T) {
+func TestItemBurstAllowsOneFullBatchAtAnyRate(t *testing.T) {
 	t.Parallel()
-	q, clock := setup(t)
+	q, clock := newTestQuotas(t)
 	l := &Limits{Items: 10}
-	if n, after := q.TakeItems(shop, l, 500); n != 500 || after != 0 {
-		t.Errorf("a whole batch: %d, %v", n, after)
+	if n, after := q.TakeItems(testTenant, l, 500); n != 500 || after != 0 {
+		t.Errorf("a full batch: TakeItems = %d, %v, want 500, 0s", n, after)
 	}
-	if n, after := q.TakeItems(shop, l, 3); n != 0 || after != 300*time.Millisecond {
-		t.Errorf("after it: %d, %v", n, after)
+	if n, after := q.TakeItems(testTenant, l, 3); n != 0 || after != 300*time.Millisecond {
+		t.Errorf("empty bucket: TakeItems = %d, %v, want 0, 300ms", n, after)
 	}
 	clock.now += 200 * time.Millisecond
-	if n, after := q.TakeItems(shop, l, 3); n != 2 || after != 100*time.Millisecond {
-		t.Errorf("a part: %d, %v", n, after)
+	if n, after := q.TakeItems(testTenant, l, 3); n != 2 || after != 100*time.Millisecond {
+		t.Errorf("200 ms later: TakeItems = %d, %v, want 2, 100ms", n, after)
 	}
 }
 
-// TestNeverMoreThanAgreed: in every stretch of time at most rate × time + burst
-// is admitted, whatever is charged beside it; debt is bounded; and what the
-// caller is told to wait is exact.
-func TestNeverMoreThanAgreed(t *testing.T) {
+// This holds for every interval, whatever else is charged. Debt stays bounded, and the
+// reported wait is exact.
+func TestBucketNeverAdmitsMoreThanRateTimesTimePlusBurst(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		rate := rapid.Int64Range(1, 2000).Draw(t, "rate")
-		least := rapid.SampledFrom([]int64{1, 500}).Draw(t, "least")
-		form := newBucketLimit(rate, least)
+		minBurst := rapid.SampledFrom([]int64{1, 500}).Draw(t, "least")
+		limit := newBucketLimit(rate, minBurst)
 		type event struct {
 			at       time.Duration
-			admitted int64 // up to here, this one included
+			admitted int64 // running total, including this event
 		}
 		events := []event{{}}
 		var b bucket
 		now, admitted := time.Duration(0), int64(0)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			now += time.Duration(rapid.Int64Range(0, int64(3*time.Second)).Draw(t, "pause"))
-			b.refill(now, form)
+			b.refill(now, limit)
 			n := rapid.Int64Range(1, 1000).Draw(t, "n")
 			if rapid.Bool().Draw(t, "finishes") {
-				b.charge(n, form)
+				b.charge(n, limit)
 			} else {
 				before := admitted
 				admitted += b.take(n)
 				for _, e := range events {
-					most := form.burst + rate*int64(now-e.at)
+					most := limit.burst + rate*int64(now-e.at)
 					if got := (admitted - e.admitted) * token; got > most {
 						t.Fatalf("%d admitted from %v to %v: more than %d", admitted-e.admitted, e.at, now, most/token)
 					}
 				}
 				events = append(events, event{now, before}, event{now, admitted})
 			}
-			if b.tokens < -form.debtMax() || b.tokens > form.burst {
-				t.Fatalf("tokens are %d", b.tokens)
+			if b.tokens < -limit.debtMax() || b.tokens > limit.burst {
+				t.Fatalf("tokens = %d, want between the maximum debt and the burst", b.tokens)
 			}
-			later, wait := b, b.wait(1, form)
-			if later.refill(now+wait, form); later.take(1) != 1 {
-				t.Fatalf("after the wait of %v nothing is admitted", wait)
+			later, wait := b, b.wait(1, limit)
+			if later.refill(now+wait, limit); later.take(1) != 1 {
+				t.Fatalf("no token is available after the reported wait of %v", wait)
 			}
 			if early := b; wait > 0 {
-				if early.refill(now+wait-1, form); early.take(1) != 0 {
-					t.Fatalf("the wait of %v is too long", wait)
+				if early.refill(now+wait-1, limit); early.take(1) != 0 {
+					t.Fatalf("a token is available before the reported wait of %v", wait)
 				}
 			}
 		}

@@ -12,64 +12,64 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-func (w *world) put(j registry.Job) {
+// An audit recounts a tenant's usage from the store, 1000 records a step. The result is
+// the tenant's ledger, a job row in the registry. Usage has a Report once an audit has finished.
+
+func (w *cluster) putJob(j registry.Job) {
 	w.t.Helper()
 	if _, err := w.Apply(w.t.Context(), registry.Change{ID: registry.NewID(), Jobs: []registry.Write[registry.Job]{registry.Put(j)}}); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// TestAuditResumesElsewhere: another server continues, and reads no record twice.
-func TestAuditResumesElsewhere(t *testing.T) {
+func TestAnotherServerResumesAnAuditWithoutRereading(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		w.fill(1, "mail", 3500)
-		w.mu.tally = func(claim.TenantID) error { time.Sleep(time.Second); return nil }
-		a := w.replica("a")
+		w := newCluster(t, 1)
+		w.insertRecords(1, "mail", 3500)
+		w.mu.auditStepHook = func(claim.TenantID) error { time.Sleep(time.Second); return nil }
+		a := w.startReplica("a")
 		time.Sleep(7 * time.Second)
 		a.stop()
 		if u := a.usage(); u.Keys != 2000 || u.Report != nil {
-			t.Errorf("after two steps: %+v", u)
+			t.Errorf("after two steps: usage = %+v, want 2000 keys and no report", u)
 		}
-		b := w.replica("b")
+		b := w.startReplica("b")
 		time.Sleep(LookDefault)
-		w.set(func() {
-			if u, s := b.usage(), b.Stats(); u.Keys != 3500 || w.mu.rows != 3500 || s != (CensusStats{Rounds: 1, Tenants: 1, Steps: 2}) {
-				t.Errorf("%+v, %+v, %d records read", u, s, w.mu.rows)
+		w.withLock(func() {
+			if u, s := b.usage(), b.Stats(); u.Keys != 3500 || w.mu.recordsAudited != 3500 || s != (CensusStats{Rounds: 1, Tenants: 1, Steps: 2}) {
+				t.Errorf("usage = %+v, stats = %+v, %d records read; want 3500 keys, 2 more steps and 3500 records", u, s, w.mu.recordsAudited)
 			}
 		})
 	})
 }
 
-// TestAuditCorrectsDrift: in both directions, at once on request and otherwise in time.
-func TestAuditCorrectsDrift(t *testing.T) {
+func TestAuditCorrectsCountsThatAreTooLowOrTooHigh(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		a := w.replica("a")
+		w := newCluster(t, 1)
+		a := w.startReplica("a")
 		time.Sleep(LookDefault)
-		w.fill(1, "crashed", 7)
+		w.insertRecords(1, "crashed", 7)
 		time.Sleep(IntervalDefault)
 		if u := a.usage(); u.Keys != 7 {
-			t.Errorf("uncounted records: %+v", u)
+			t.Errorf("after the periodic audit: usage = %+v, want the 7 uncounted keys", u)
 		}
 		a.quotas.Note(1, Delta{Keys: 100})
 		a.quotas.Recount(1)
 		time.Sleep(3 * syncPeriod)
 		if u := a.usage(); u.Keys != 7 {
-			t.Errorf("after Recount: %+v", u)
+			t.Errorf("after Recount: usage = %+v, want 7 keys", u)
 		}
 	})
 }
 
-// TestOneTenantHoldsUpNoOther: neither one that fails nor one that takes long.
-func TestOneTenantHoldsUpNoOther(t *testing.T) {
+func TestFailingOrSlowAuditDoesNotBlockOtherTenants(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
-		w.fill(2, "mail", 4500)
-		w.mu.tally = func(id claim.TenantID) error {
+		w := newCluster(t, 3)
+		w.insertRecords(2, "mail", 4500)
+		w.mu.auditStepHook = func(id claim.TenantID) error {
 			if id == 1 {
 				return storage.ErrUnavailable
 			}
@@ -78,90 +78,89 @@ func TestOneTenantHoldsUpNoOther(t *testing.T) {
 			}
 			return nil
 		}
-		a := w.replica("a")
+		a := w.startReplica("a")
 		time.Sleep(2 * turnMax)
 		for id, want := range map[claim.TenantID]bool{1: false, 2: false, 3: true} {
 			if audited := a.quotas.Usage(id, &Limits{}).Report != nil; audited != want {
-				t.Errorf("tenant %d is audited: %v", id, audited)
+				t.Errorf("tenant %d: audit finished = %v, want %v", id, audited, want)
 			}
 		}
 	})
 }
 
-// TestUnusableLedger: it is replaced by a new count.
-func TestUnusableLedger(t *testing.T) {
+func TestInvalidLedgerIsReplacedByANewAudit(t *testing.T) {
 	t.Parallel()
 	for name, params := range map[string]string{
-		"of another shape":        `{"counts": 5}`,
-		"from a later clock":      `{"audited_us": 4000000000000000}`,
-		"another store's cursor":  `{"audit": {"cutoff_us": 1, "cursor": "bm9uc2Vuc2U=", "counts": {}}}`,
-		"an audit without counts": `{"audit": {"cutoff_us": 1}}`,
+		"wrong JSON type":          `{"counts": 5}`,
+		"audit time in the future": `{"audited_us": 4000000000000000}`,
+		"another store's cursor":   `{"audit": {"cutoff_us": 1, "cursor": "bm9uc2Vuc2U=", "counts": {}}}`,
+		"an audit without counts":  `{"audit": {"cutoff_us": 1}}`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1)
-				w.fill(1, "mail", 5)
-				w.put(registry.Job{ID: ledgerID(1), Tenant: 1, Kind: JobKind, State: ledgerState, Params: json.RawMessage(params)})
-				a := w.replica("a")
+				w := newCluster(t, 1)
+				w.insertRecords(1, "mail", 5)
+				w.putJob(registry.Job{ID: ledgerID(1), Tenant: 1, Kind: JobKind, State: ledgerState, Params: json.RawMessage(params)})
+				a := w.startReplica("a")
 				time.Sleep(2 * LookDefault)
 				if u := a.usage(); u.Keys != 5 || u.Report == nil {
-					t.Errorf("%+v", u)
+					t.Errorf("usage = %+v, want a finished audit of 5 keys", u)
 				}
 			})
 		})
 	}
 }
 
-// TestBesideEarlierRelease: its lease and reports stay its own, and its claims are
-// counted soon after it stops.
-func TestBesideEarlierRelease(t *testing.T) {
+// A server of the previous release keeps its own lease and reports, and does not update
+// the ledger. An audit must count its claims soon after it stops.
+func TestClaimsOfAnOldReleaseAreCountedAfterItStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		w.put(registry.Job{ID: JobID(1), Tenant: 1, Kind: JobKind, State: registry.JobRunning, Params: json.RawMessage(`{"total":{"keys":9}}`)})
+		w := newCluster(t, 1)
+		w.putJob(registry.Job{ID: JobID(1), Tenant: 1, Kind: JobKind, State: registry.JobRunning, Params: json.RawMessage(`{"total":{"keys":9}}`)})
 		cfg := CensusConfig{Tenants: w.tenants, Owner: "new", Registry: w, Store: w, Interval: 1000 * time.Hour}
-		a := w.start(cfg)
+		a := w.startWithConfig(cfg)
 		for i := range 5 {
 			l, held, err := w.Lease(t.Context(), LeaseName, "old", leaseTTL)
 			if err != nil || !held {
-				t.Fatalf("held %v, %v", held, err)
+				t.Fatalf("the old server's Lease = %v, %v, want it held", held, err)
 			}
 			if _, err := w.SaveCursor(t.Context(), LeaseName, l.Fence, fmt.Appendf(nil, `{"began_us":%d}`, claim.FromTime(time.Now()))); err != nil {
 				t.Fatal(err)
 			}
-			w.fill(1, fmt.Sprint("old", i), 1)
+			w.insertRecords(1, fmt.Sprint("old", i), 1)
 			time.Sleep(IntervalDefault)
 		}
 		if old := w.jobs(registry.JobRunning)[1]; old.Version != 1 || a.Stats().Tenants != 1 {
-			t.Errorf("during the upgrade: %+v, %+v", old, a.Stats())
+			t.Errorf("during the upgrade: old report = %+v, stats = %+v; want it untouched and 1 audit", old, a.Stats())
 		}
 		time.Sleep(2 * legacyQuiet)
 		if u := a.usage(); u.Keys != 5 || a.Stats().Tenants != 2 {
-			t.Errorf("after the upgrade: %+v, %+v", u, a.Stats())
+			t.Errorf("after the upgrade: usage = %+v, stats = %+v; want 5 keys and 2 audits", u, a.Stats())
 		}
 		a.stop()
 		time.Sleep(obsoleteAfter)
-		w.start(cfg)
+		w.startWithConfig(cfg)
 		synctest.Wait()
 		if left := w.jobs(registry.JobRunning); len(left) != 0 {
-			t.Errorf("a day later: %+v", left)
+			t.Errorf("a day later: old reports = %+v, want them deleted", left)
 		}
 	})
 }
 
-// TestUnreadableLedger: the registry refuses to overwrite it, so it is deleted first.
-func TestUnreadableLedger(t *testing.T) {
+// The registry refuses to overwrite a corrupt row, so the audit must delete it first.
+func TestCorruptLedgerRowIsReplacedByANewAudit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		w.fill(1, "mail", 5)
-		w.put(registry.Job{ID: ledgerID(1), Tenant: 1, Kind: JobKind, State: ledgerState})
+		w := newCluster(t, 1)
+		w.insertRecords(1, "mail", 5)
+		w.putJob(registry.Job{ID: ledgerID(1), Tenant: 1, Kind: JobKind, State: ledgerState})
 		w.Scribble(registry.Ref{Kind: registry.KindJob, Name: ledgerID(1).String()}, "not JSON")
-		a := w.replica("a")
+		a := w.startReplica("a")
 		time.Sleep(LookDefault)
 		if u := a.usage(); u.Keys != 5 || u.Report == nil {
-			t.Errorf("%+v", u)
+			t.Errorf("usage = %+v, want a finished audit of 5 keys", u)
 		}
 	})
 }

@@ -22,26 +22,27 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// of is a consumer with a window of 4 h and a retention of 8 h.
-func of(tenant claim.TenantID, consumer string) *Of {
+// consumerOf identifies a consumer with a redelivery window of 4 h and a retention of 8 h.
+func consumerOf(tenant claim.TenantID, consumer string) *Of {
 	return &Of{Tenant: tenant, Consumer: consumer, Policy: &claim.Policy{Window: 4 * time.Hour, Retention: 8 * time.Hour}}
 }
 
-// world is an installation in virtual time: it is made inside a bubble.
-type world struct {
+// cluster is a registry with tenants 1 and 2, shared by several meters.
+// Create it inside a synctest bubble.
+type cluster struct {
 	*storagetest.RegistryModel
 	t  *testing.T
 	mu struct {
 		sync.Mutex
-		gone  map[claim.TenantID]bool
-		apply func(registry.Change) (before, after error)
+		deleted   map[claim.TenantID]bool
+		applyHook func(registry.Change) (before, after error) // errors to inject before and after a write
 	}
 }
 
-func newWorld(t *testing.T) *world {
+func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	w := &world{t: t, RegistryModel: storagetest.NewRegistryModel(time.Now)}
-	w.mu.gone = map[claim.TenantID]bool{}
+	w := &cluster{t: t, RegistryModel: storagetest.NewRegistryModel(time.Now)}
+	w.mu.deleted = map[claim.TenantID]bool{}
 	c := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "begin"}}}
 	for id := claim.TenantID(1); id <= 2; id++ {
 		c.Tenants = append(c.Tenants, registry.Put(registry.Tenant{ID: id, Name: fmt.Sprint("t", id), State: registry.TenantActive}))
@@ -52,21 +53,21 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) set(f func()) {
+func (w *cluster) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func (w *world) lives(id claim.TenantID) bool {
+func (w *cluster) tenantExists(id claim.TenantID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !w.mu.gone[id]
+	return !w.mu.deleted[id]
 }
 
-func (w *world) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (w *cluster) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	w.mu.Lock()
-	hook := w.mu.apply
+	hook := w.mu.applyHook
 	w.mu.Unlock()
 	var before, after error
 	if hook != nil {
@@ -75,17 +76,17 @@ func (w *world) Apply(ctx context.Context, c registry.Change) (registry.Applied,
 	if before != nil {
 		return registry.Applied{}, before
 	}
-	made, err := w.RegistryModel.Apply(ctx, c)
+	applied, err := w.RegistryModel.Apply(ctx, c)
 	if after != nil {
 		return registry.Applied{}, after
 	}
-	return made, err
+	return applied, err
 }
 
-// server starts a process of the installation; stop ends it in order.
-func (w *world) server() (m *Meter, stop func()) {
+// startMeter runs the meter of one server. stop shuts it down gracefully.
+func (w *cluster) startMeter() (m *Meter, stop func()) {
 	w.t.Helper()
-	m, err := New(Config{Clock: time.Now, Registry: w, Lives: w.lives, Rand: func() float64 { return 0 }})
+	m, err := New(Config{Clock: time.Now, Registry: w, Lives: w.tenantExists, Rand: func() float64 { return 0 }})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -102,13 +103,13 @@ func (w *world) server() (m *Meter, stop func()) {
 	return m, stop
 }
 
-// round waits until every server has added what it has.
-func round() {
+// waitForFlush waits until every running meter has written its counts to the registry.
+func waitForFlush() {
 	time.Sleep(IntervalDefault + time.Minute)
 	synctest.Wait()
 }
 
-func (w *world) findings() []registry.Finding {
+func (w *cluster) findings() []registry.Finding {
 	w.t.Helper()
 	page, err := w.Findings(w.t.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax})
 	if err != nil {
@@ -117,7 +118,7 @@ func (w *world) findings() []registry.Finding {
 	return page.Findings
 }
 
-func (w *world) observed(m *Meter, o *Of) Observed {
+func (w *cluster) observed(m *Meter, o *Of) Observed {
 	w.t.Helper()
 	got, err := m.Observed(w.t.Context(), o.Tenant, o.Consumer)
 	if err != nil {
@@ -126,31 +127,30 @@ func (w *world) observed(m *Meter, o *Of) Observed {
 	return got
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	t.Parallel()
-	_, err := New(Config{Registry: &world{}, Interval: -1})
+	_, err := New(Config{Registry: &cluster{}, Interval: -1})
 	for _, text := range []string{"Clock", "Lives", "Rand", "Interval"} {
 		if err == nil || !strings.Contains(err.Error(), text) {
-			t.Errorf("%v does not name %s", err, text)
+			t.Errorf("New returned %v, want an error that names %s", err, text)
 		}
 	}
 }
 
-// TestAlone: a process without a registry answers from what it has counted.
-func TestAlone(t *testing.T) {
+func TestMeterWithoutARegistryReportsItsOwnCounts(t *testing.T) {
 	t.Parallel()
 	m, err := New(Config{Clock: func() time.Time { return storagetest.Start }})
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := of(1, "orders")
+	o := consumerOf(1, "orders")
 	m.Duplicate(o, 3*time.Second)
-	m.Duplicate(o, 4*time.Hour) // the window itself is in it
+	m.Duplicate(o, 4*time.Hour) // exactly the window is not late
 	m.Duplicate(o, 4*time.Hour+1)
 	m.TooOld(o, time.Minute)
-	m.TooOld(o, -time.Minute)
-	m.Duplicate(of(1, ""), time.Second)
-	m.Duplicate(of(2, "orders"), time.Second)
+	m.TooOld(o, -time.Minute) // a negative excess counts as a gap
+	m.Duplicate(consumerOf(1, ""), time.Second)
+	m.Duplicate(consumerOf(2, "orders"), time.Second)
 	got, err := m.Observed(t.Context(), 1, "orders")
 	if err != nil {
 		t.Fatal(err)
@@ -164,36 +164,33 @@ func TestAlone(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	if s := m.Stats(); s != (Stats{Consumers: 3, Late: 1, TooOld: 2}) {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 3 consumers, 1 late and 2 too old", s)
 	}
 	if none, err := m.Observed(t.Context(), 1, "unheard"); err != nil || none != (Observed{}) {
-		t.Errorf("%+v %v", none, err)
+		t.Errorf("Observed(unknown consumer) = %+v, %v, want no counts", none, err)
 	}
 }
 
-// TestAnotherPolicyBeginsAnew: what is too late for one window may be in time for
-// another.
-func TestAnotherPolicyBeginsAnew(t *testing.T) {
+// A redelivery that is late for one window may be on time for another.
+func TestPolicyChangeResetsTheCounts(t *testing.T) {
 	t.Parallel()
 	m, _ := New(Config{Clock: func() time.Time { return storagetest.Start }})
-	o := of(1, "orders")
+	o := consumerOf(1, "orders")
 	m.Duplicate(o, 5*time.Hour)
 	for _, p := range []claim.Policy{{Window: 6 * time.Hour, Retention: 8 * time.Hour}, {Window: 6 * time.Hour, Retention: 13 * time.Hour}} {
 		o.Policy = &p
 		m.Duplicate(o, 5*time.Hour)
 		got, err := m.Observed(t.Context(), 1, "orders")
 		if err != nil || got.Window != p.Window || got.Retention != p.Retention || got.Late != 0 || got.Ages.Total() != 1 {
-			t.Errorf("%+v %v", got, err)
+			t.Errorf("Observed = %+v, %v, want 1 on-time redelivery under policy %+v", got, err, p)
 		}
 	}
 }
 
-// TestSharedPolicy: tenants that share the default policy are measured apart, and so
-// are consumers.
-func TestSharedPolicy(t *testing.T) {
+func TestTenantsThatShareAPolicyAreMeasuredSeparately(t *testing.T) {
 	t.Parallel()
 	m, _ := New(Config{Clock: func() time.Time { return storagetest.Start }})
-	shared := of(0, "").Policy
+	shared := consumerOf(0, "").Policy
 	for range 3 {
 		for tenant := claim.TenantID(1); tenant <= 3; tenant++ {
 			m.Duplicate(&Of{Tenant: tenant, Policy: shared}, time.Duration(tenant)*time.Hour)
@@ -201,38 +198,36 @@ func TestSharedPolicy(t *testing.T) {
 	}
 	for tenant := claim.TenantID(1); tenant <= 3; tenant++ {
 		if got, err := m.Observed(t.Context(), tenant, ""); err != nil || got.Ages.Total() != 3 || got.Ages.Max != time.Duration(tenant)*time.Hour {
-			t.Errorf("tenant %d has %+v, %v", tenant, got, err)
+			t.Errorf("tenant %d: Observed = %+v, %v, want only its own 3 redeliveries", tenant, got, err)
 		}
 	}
 }
 
-// TestSeriesAreBounded: consumers beyond the bound are counted and not measured.
-func TestSeriesAreBounded(t *testing.T) {
+func TestConsumersBeyondTheLimitAreCountedAsUnmeasured(t *testing.T) {
 	t.Parallel()
 	m, _ := New(Config{Clock: func() time.Time { return storagetest.Start }})
-	full := table{} // to grow to it one by one takes a second
+	full := table{} // filled directly, because adding one by one takes a second
 	for i := range SeriesMax - 1 {
 		full[claim.TenantID(i+1)] = map[string]*series{"c": {}}
 	}
 	m.table.Store(&full)
 	for i := SeriesMax - 1; i < SeriesMax+3; i++ {
-		m.Duplicate(of(claim.TenantID(i+1), "c"), 9*time.Hour)
+		m.Duplicate(consumerOf(claim.TenantID(i+1), "c"), 9*time.Hour)
 	}
-	m.TooOld(of(claim.TenantID(SeriesMax+1), "c"), 0)
+	m.TooOld(consumerOf(claim.TenantID(SeriesMax+1), "c"), 0)
 	if s := m.Stats(); s.Consumers != SeriesMax || s.Unmeasured != 4 || s.Late != 1 || s.TooOld != 1 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want SeriesMax consumers, 4 unmeasured, 1 late and 1 too old", s)
 	}
 }
 
-// TestShared: what servers count is added up, once, and outlives them.
-func TestShared(t *testing.T) {
+func TestServersCountsAreSummedOnceAndSurviveRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		a, stopA := w.server()
-		b, stopB := w.server()
-		o := of(1, "orders")
-		began := claim.FromTime(time.Now())
+		w := newCluster(t)
+		a, stopA := w.startMeter()
+		b, stopB := w.startMeter()
+		o := consumerOf(1, "orders")
+		start := claim.FromTime(time.Now())
 		var want advise.Ages
 		for i := range 3 {
 			for n, m := range []*Meter{a, b} {
@@ -240,66 +235,65 @@ func TestShared(t *testing.T) {
 				m.Duplicate(o, age)
 				want.Note(age)
 			}
-			round()
+			waitForFlush()
 		}
-		if got := w.observed(a, o); got.Ages != want || got.Since != began || !got.Shared {
-			t.Fatalf("%+v, want %+v", got, want)
+		if got := w.observed(a, o); got.Ages != want || got.Since != start || !got.Shared {
+			t.Fatalf("Observed = %+v, want shared counts since the start with ages %+v", got, want)
 		}
-		// What was not added yet is seen by its server alone, and added at its end.
+		// Only its own server sees an unflushed count. The server flushes it on shutdown.
 		a.Duplicate(o, time.Hour)
 		if got := w.observed(b, o); got.Ages != want {
-			t.Errorf("%+v", got.Ages)
+			t.Errorf("before the flush, the other server sees %+v, want %+v", got.Ages, want)
 		}
 		want.Note(time.Hour)
 		if got := w.observed(a, o); got.Ages != want {
-			t.Errorf("%+v, want %+v", got.Ages, want)
+			t.Errorf("before the flush, the counting server sees %+v, want %+v", got.Ages, want)
 		}
 		stopA()
 		stopB()
-		c, _ := w.server()
-		round()
-		if got := w.observed(c, o); got.Ages != want || got.Since != began {
-			t.Errorf("%+v, want %+v", got, want)
+		c, _ := w.startMeter()
+		waitForFlush()
+		if got := w.observed(c, o); got.Ages != want || got.Since != start {
+			t.Errorf("a new server sees %+v, want ages %+v since the start", got, want)
 		}
-		if got := w.observed(c, of(2, "orders")); got != (Observed{Shared: true}) {
-			t.Errorf("another tenant has %+v", got)
+		if got := w.observed(c, consumerOf(2, "orders")); got != (Observed{Shared: true}) {
+			t.Errorf("another tenant has %+v, want no counts", got)
 		}
 		if s := a.Stats(); s.Additions != 4 || s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 4 additions and no failures", s)
 		}
 	})
 }
 
-// TestConflict: who meets another server's writing reads again, and adds to that.
-func TestConflict(t *testing.T) {
+func TestFlushRereadsAndMergesAfterAWriteConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		a, _ := w.server()
-		b, _ := New(Config{Clock: time.Now, Registry: w, Lives: w.lives, Rand: func() float64 { return 0 }})
-		o := of(1, "orders")
+		w := newCluster(t)
+		a, _ := w.startMeter()
+		b, _ := New(Config{Clock: time.Now, Registry: w, Lives: w.tenantExists, Rand: func() float64 { return 0 }})
+		o := consumerOf(1, "orders")
 		a.Duplicate(o, time.Minute)
 		b.Duplicate(o, time.Minute)
-		w.set(func() {
-			w.mu.apply = func(registry.Change) (error, error) {
-				w.set(func() { w.mu.apply = nil })
+		// Meter b flushes between meter a's read and its write.
+		w.withLock(func() {
+			w.mu.applyHook = func(registry.Change) (error, error) {
+				w.withLock(func() { w.mu.applyHook = nil })
 				b.flush(t.Context())
 				return nil, nil
 			}
 		})
-		round()
+		waitForFlush()
 		if got := w.observed(a, o); got.Ages.Total() != 2 {
 			t.Errorf("%d redeliveries, want 2", got.Ages.Total())
 		}
 	})
 }
 
-// TestLostAnswers: an addition that may have been made is not made twice; one
-// that was not is made later.
-func TestLostAnswers(t *testing.T) {
+// A write whose reply was lost is not repeated. A write that failed is retried later.
+func TestFailedFlushNeitherLosesNorDoublesCounts(t *testing.T) {
 	t.Parallel()
-	lost := func(registry.Change) (error, error) { return nil, storage.ErrUnknown }
-	away := func(registry.Change) (error, error) { return storage.ErrUnavailable, nil }
+	replyLost := func(registry.Change) (error, error) { return nil, storage.ErrUnknown }
+	unavailable := func(registry.Change) (error, error) { return storage.ErrUnavailable, nil }
 	once := func(hook func(registry.Change) (error, error)) func(registry.Change) (error, error) {
 		calls := 0
 		return func(c registry.Change) (error, error) {
@@ -312,38 +306,41 @@ func TestLostAnswers(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		hook     func(registry.Change) (error, error)
-		then     uint64
+		stored   uint64
 		failures int64
 	}{
-		{"OneLost", once(lost), 1, 0}, {"AllLost", lost, 1, 1}, {"OneAway", once(away), 1, 0}, {"AllAway", away, 0, 1},
+		{name: "one reply lost", hook: once(replyLost), stored: 1, failures: 0},
+		{name: "every reply lost", hook: replyLost, stored: 1, failures: 1},
+		{name: "unavailable once", hook: once(unavailable), stored: 1, failures: 0},
+		{name: "always unavailable", hook: unavailable, stored: 0, failures: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				m, _ := w.server()
-				w.set(func() { w.mu.apply = c.hook })
-				m.Duplicate(of(1, "orders"), time.Minute)
-				round()
+				w := newCluster(t)
+				m, _ := w.startMeter()
+				w.withLock(func() { w.mu.applyHook = c.hook })
+				m.Duplicate(consumerOf(1, "orders"), time.Minute)
+				waitForFlush()
 				rows, err := m.readShards(t.Context(), 1)
 				if err != nil {
 					t.Fatal(err)
 				}
 				row := rows[jobID(1, shardOf("orders"))]
-				if n := totalOf(row.shard); n != c.then || m.Stats().Failures != c.failures {
-					t.Errorf("%d are stored, and %+v", n, m.Stats())
+				if n := redeliveriesIn(row.shard); n != c.stored || m.Stats().Failures != c.failures {
+					t.Errorf("%d redeliveries stored, stats = %+v; want %d stored and %d failures", n, m.Stats(), c.stored, c.failures)
 				}
-				w.set(func() { w.mu.apply = nil })
-				round()
-				if got := w.observed(m, of(1, "orders")); got.Ages.Total() != 1 {
-					t.Errorf("then %d, want 1", got.Ages.Total())
+				w.withLock(func() { w.mu.applyHook = nil })
+				waitForFlush()
+				if got := w.observed(m, consumerOf(1, "orders")); got.Ages.Total() != 1 {
+					t.Errorf("after recovery: %d redeliveries, want 1", got.Ages.Total())
 				}
 			})
 		})
 	}
 }
 
-func totalOf(s shard) (n uint64) {
+func redeliveriesIn(s shard) (n uint64) {
 	for i := range s.Consumers {
 		c := s.Consumers[i].counts()
 		n += c.Ages.Total()
@@ -351,65 +348,61 @@ func totalOf(s shard) (n uint64) {
 	return n
 }
 
-// TestOldPolicyIsNotAdded: a server that has not heard of a new policy does not
-// put what it counted in its place.
-func TestOldPolicyIsNotAdded(t *testing.T) {
+func TestServerWithAStalePolicyDoesNotOverwriteNewCounts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		behind, _ := w.server()
-		o := of(1, "orders")
-		behind.Duplicate(o, 5*time.Hour)
-		round()
-		ahead, _ := w.server()
-		now := *o
-		now.Policy = &claim.Policy{Window: 6 * time.Hour, Retention: 12 * time.Hour}
-		ahead.Duplicate(&now, 5*time.Hour)
-		round()
-		behind.Duplicate(o, 5*time.Hour)
-		round()
-		if got := w.observed(ahead, o); got.Window != now.Policy.Window || got.Late != 0 || got.Ages.Total() != 1 {
-			t.Errorf("%+v", got)
+		w := newCluster(t)
+		stale, _ := w.startMeter()
+		o := consumerOf(1, "orders")
+		stale.Duplicate(o, 5*time.Hour)
+		waitForFlush()
+		current, _ := w.startMeter()
+		updated := *o
+		updated.Policy = &claim.Policy{Window: 6 * time.Hour, Retention: 12 * time.Hour}
+		current.Duplicate(&updated, 5*time.Hour)
+		waitForFlush()
+		stale.Duplicate(o, 5*time.Hour)
+		waitForFlush()
+		if got := w.observed(current, o); got.Window != updated.Policy.Window || got.Late != 0 || got.Ages.Total() != 1 {
+			t.Errorf("Observed = %+v, want 1 on-time redelivery under the new 6 h window", got)
 		}
 	})
 }
 
-// TestGoneTenants: nothing is stored of a tenant that is being deleted.
-func TestGoneTenants(t *testing.T) {
+func TestCountsOfADeletedTenantAreNotStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		m, _ := w.server()
-		m.Duplicate(of(1, "orders"), time.Minute)
-		m.Duplicate(of(2, "orders"), time.Minute)
-		w.set(func() { w.mu.gone[2] = true })
-		round()
+		w := newCluster(t)
+		m, _ := w.startMeter()
+		m.Duplicate(consumerOf(1, "orders"), time.Minute)
+		m.Duplicate(consumerOf(2, "orders"), time.Minute)
+		w.withLock(func() { w.mu.deleted[2] = true })
+		waitForFlush()
 		for tenant, want := range map[claim.TenantID]int{1: 1, 2: 0} {
 			if rows, err := m.readShards(t.Context(), tenant); err != nil || len(rows) != want {
-				t.Errorf("tenant %d has %d rows, %v", tenant, len(rows), err)
+				t.Errorf("tenant %d has %d rows (error %v), want %d", tenant, len(rows), err, want)
 			}
 		}
 		if n := m.Stats().Consumers; n != 1 {
-			t.Errorf("%d are measured", n)
+			t.Errorf("%d consumers are measured, want 1", n)
 		}
 	})
 }
 
-// TestFinding: one for each consumer, that says what is; resolved, it stays so
-// until a policy is outgrown again.
-func TestFinding(t *testing.T) {
+// A resolved finding stays resolved until redeliveries exceed a new policy as well.
+func TestLateRedeliveriesOpenOneFindingPerConsumer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		m, _ := w.server()
-		o := of(1, "orders")
+		w := newCluster(t)
+		m, _ := w.startMeter()
+		o := consumerOf(1, "orders")
 		step := func(what string, do func(), state registry.FindingState, late, tooOld uint64) *registry.Finding {
 			t.Helper()
 			do()
-			round()
+			waitForFlush()
 			all := w.findings()
 			if len(all) != 1 {
-				t.Fatalf("%s: %d findings", what, len(all))
+				t.Fatalf("%s: %d findings, want 1", what, len(all))
 			}
 			f := &all[0]
 			var d findingDetails
@@ -417,7 +410,7 @@ func TestFinding(t *testing.T) {
 				t.Fatal(err)
 			}
 			if f.Kind != FindingKind || f.Tenant != 1 || f.Consumer != "orders" || f.State != state || d.Late != late || d.TooOld != tooOld {
-				t.Errorf("%s: %+v %s", what, f, f.Details)
+				t.Errorf("%s: finding = %+v %s, want state %v, %d late and %d too old", what, f, f.Details, state, late, tooOld)
 			}
 			return f
 		}
@@ -430,51 +423,48 @@ func TestFinding(t *testing.T) {
 		}
 		m.Duplicate(o, 4*time.Hour)
 		m.TooOld(o, -1)
-		if round(); len(w.findings()) != 0 {
-			t.Fatalf("in time, and there is %+v", w.findings())
+		if waitForFlush(); len(w.findings()) != 0 {
+			t.Fatalf("findings = %+v, want none while redeliveries are on time", w.findings())
 		}
 		step("one late", func() { m.Duplicate(o, 5*time.Hour) }, registry.FindingOpen, 1, 0)
 		f := step("one too old", func() { m.TooOld(o, time.Minute) }, registry.FindingOpen, 1, 1)
 		version := f.Version
 		if f = step("nothing new", func() { m.Duplicate(o, time.Minute) }, registry.FindingOpen, 1, 1); f.Version != version {
-			t.Errorf("version %d became %d", version, f.Version)
+			t.Errorf("the finding's version changed from %d to %d without a new late redelivery", version, f.Version)
 		}
 		step("resolved", func() { resolve(); m.Duplicate(o, 6*time.Hour) }, registry.FindingResolved, 1, 1)
 		o.Policy = &claim.Policy{Window: 5 * time.Hour, Retention: 10 * time.Hour}
-		if f = step("outgrown again", func() { m.Duplicate(o, 6*time.Hour) }, registry.FindingOpen, 1, 0); f.Assignee != "" {
-			t.Errorf("still %s's", f.Assignee)
+		if f = step("late under a new policy", func() { m.Duplicate(o, 6*time.Hour) }, registry.FindingOpen, 1, 0); f.Assignee != "" {
+			t.Errorf("the reopened finding is assigned to %s, want no assignee", f.Assignee)
 		}
 		if s := m.Stats(); s.Findings != 3 || s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want 3 finding writes and no failures", s)
 		}
 	})
 }
 
-// TestFindingOfConfiguredTenant: a tenant that is not in the registry has no
-// findings, and its counts are stored all the same.
-func TestFindingOfConfiguredTenant(t *testing.T) {
+func TestTenantOutsideTheRegistryGetsCountsButNoFinding(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		m, _ := w.server()
-		m.Duplicate(of(9, "orders"), 5*time.Hour)
-		round()
-		if got := w.observed(m, of(9, "orders")); got.Late != 1 || len(w.findings()) != 0 || m.Stats().Failures != 0 {
-			t.Errorf("%+v %+v %+v", got, w.findings(), m.Stats())
+		w := newCluster(t)
+		m, _ := w.startMeter()
+		m.Duplicate(consumerOf(9, "orders"), 5*time.Hour)
+		waitForFlush()
+		if got := w.observed(m, consumerOf(9, "orders")); got.Late != 1 || len(w.findings()) != 0 || m.Stats().Failures != 0 {
+			t.Errorf("Observed = %+v, findings = %+v, stats = %+v; want 1 late, no findings and no failures", got, w.findings(), m.Stats())
 		}
 	})
 }
 
-// TestRunOnce: a second Run is refused.
-func TestRunOnce(t *testing.T) {
+func TestSecondRunFails(t *testing.T) {
 	t.Parallel()
 	m, _ := New(Config{Clock: time.Now})
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := errors.Join(m.Run(ended)); err != nil {
+	if err := errors.Join(m.Run(canceled)); err != nil {
 		t.Fatal(err)
 	}
-	if m.Run(ended) == nil {
-		t.Error("it ran twice")
+	if m.Run(canceled) == nil {
+		t.Error("the second Run returned nil, want an error")
 	}
 }

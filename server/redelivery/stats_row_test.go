@@ -13,7 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// deltaOf is one redelivery of a consumer.
+// deltaOf returns unflushed counts that hold one redelivery of a consumer.
 func deltaOf(consumer string, age time.Duration) *delta {
 	s := &series{window: time.Hour, retention: 2 * time.Hour}
 	s.ages.observe(age)
@@ -22,9 +22,9 @@ func deltaOf(consumer string, age time.Duration) *delta {
 	return d
 }
 
-// TestSheetsFit: whatever is counted of however many consumers, one change has
-// room for all sheets of a tenant, and one row for each.
-func TestSheetsFit(t *testing.T) {
+// A tenant's counts are spread over Sheets shards, each stored in one registry row.
+// The test fills every shard with the longest names and the largest numbers.
+func TestAllFullShardsOfATenantFitInOneRegistryChange(t *testing.T) {
 	t.Parallel()
 	var full shard
 	for i := range SheetConsumersMax {
@@ -42,57 +42,55 @@ func TestSheetsFit(t *testing.T) {
 	for n := range Sheets {
 		rows[jobID(1, n)] = shardRow{shard: full}
 	}
-	for i := 0; len(deltas) < Sheets; i++ { // one consumer on each sheet
+	for i := 0; len(deltas) < Sheets; i++ { // one consumer in each shard
 		if name := fmt.Sprint("c", i); shardOf(name) == len(deltas) {
 			deltas = append(deltas, deltaOf(name, time.Second))
 		}
 	}
 	c, entries, evicted := m.buildChange(1, rows, deltas)
 	if _, err := c.Prepare(); err != nil || len(c.Jobs) != Sheets || len(entries) != Sheets || evicted != Sheets {
-		t.Errorf("%d rows, %d entries, %d evicted: %v", len(c.Jobs), len(entries), evicted, err)
+		t.Errorf("%d rows, %d entries, %d evicted, error %v; want %d of each and a valid change", len(c.Jobs), len(entries), evicted, err, Sheets)
 	}
 	c, _, _ = m.buildChange(1, map[registry.ID]shardRow{jobID(1, 0): {shard: full}}, nil)
 	if len(c.Jobs) != 0 {
-		t.Errorf("nothing new makes %d rows", len(c.Jobs))
+		t.Errorf("a change without new counts writes %d rows, want 0", len(c.Jobs))
 	}
 }
 
-// TestFullSheet: the consumer that was not met for the longest time leaves.
-func TestFullSheet(t *testing.T) {
+func TestFullShardEvictsTheLeastRecentlySeenConsumer(t *testing.T) {
 	t.Parallel()
 	var s shard
+	// The offset of 5 gives consumer SheetConsumersMax-5 the oldest time.
 	for i := range SheetConsumersMax {
 		if _, evicted, ok := s.add(deltaOf(fmt.Sprint("c", i), time.Second), claim.Time(100+(i+5)%SheetConsumersMax)); evicted != 0 || !ok {
-			t.Fatalf("c%d: %d evicted", i, evicted)
+			t.Fatalf("adding c%d failed or evicted %d consumers before the shard was full", i, evicted)
 		}
 	}
 	_, evicted, ok := s.add(deltaOf("new", time.Second), 200)
 	if evicted != 1 || !ok || len(s.Consumers) != SheetConsumersMax {
-		t.Fatalf("%d evicted, %d left", evicted, len(s.Consumers))
+		t.Fatalf("%d evicted, %d left, want 1 evicted and a full shard", evicted, len(s.Consumers))
 	}
 	for i := range s.Consumers {
 		if s.Consumers[i].Consumer == fmt.Sprint("c", SheetConsumersMax-5) {
-			t.Error("the one that was met first is still there")
+			t.Error("the least recently seen consumer was not evicted")
 		}
 	}
 }
 
-// TestUnreadableSheet: what cannot be read begins anew, and what a later version
-// with more buckets has counted is not lost.
-func TestUnreadableSheet(t *testing.T) {
+func TestCorruptShardReadsAsEmptyAndExtraBucketsAreMerged(t *testing.T) {
 	t.Parallel()
 	if r := rowOf(&registry.Job{Params: []byte(`{"consumers":7}`)}); len(r.Consumers) != 0 {
-		t.Errorf("%+v", r.shard)
+		t.Errorf("corrupt shard = %+v, want no consumers", r.shard)
 	}
+	// A later version may store more buckets. Their counts go into the last known bucket.
 	later := storedAges{Counts: make([]uint64, advise.Buckets+2)}
 	later.Counts[advise.Buckets-1], later.Counts[advise.Buckets+1] = 2, 3
 	if a := later.read(); a.Counts[advise.Buckets-1] != 5 {
-		t.Errorf("%v", a.Counts)
+		t.Errorf("counts = %v, want 5 in the last bucket", a.Counts)
 	}
 }
 
-// TestConcurrentCounts: nothing that many count at once is lost, whoever reads.
-func TestConcurrentCounts(t *testing.T) {
+func TestConcurrentWritersLoseNoCounts(t *testing.T) {
 	t.Parallel()
 	m, _ := New(Config{Clock: func() time.Time { return time.Unix(1, 0) }})
 	const writers, each = 4, 2000
@@ -100,7 +98,7 @@ func TestConcurrentCounts(t *testing.T) {
 	for w := range writers {
 		done.Go(func() {
 			for i := range each {
-				m.Duplicate(of(1, fmt.Sprint("c", i%7)), time.Duration(w*each+i)*time.Second)
+				m.Duplicate(consumerOf(1, fmt.Sprint("c", i%7)), time.Duration(w*each+i)*time.Second)
 				if i%500 == 0 {
 					_, _ = m.Observed(t.Context(), 1, "c0")
 				}
@@ -117,17 +115,17 @@ func TestConcurrentCounts(t *testing.T) {
 		sum.Add(&o.Ages)
 	}
 	if sum.Total() != writers*each || sum.Max != (writers*each-1)*time.Second {
-		t.Errorf("%d, up to %v", sum.Total(), sum.Max)
+		t.Errorf("%d redeliveries with maximum age %v, want %d with %v", sum.Total(), sum.Max, writers*each, (writers*each-1)*time.Second)
 	}
 }
 
-// BenchmarkDuplicate is the price of a duplicate: at most 20 ns. Grants pay nothing.
-func BenchmarkDuplicate(b *testing.B) {
+// Counting a duplicate should take at most 20 ns. Grants do not call the meter.
+func BenchmarkCountDuplicate(b *testing.B) {
 	m, _ := New(Config{Clock: time.Now})
 	for i := range 1000 {
-		m.Duplicate(of(claim.TenantID(i%10+1), fmt.Sprint("consumer-", i)), time.Second)
+		m.Duplicate(consumerOf(claim.TenantID(i%10+1), fmt.Sprint("consumer-", i)), time.Second)
 	}
-	o := of(8, "consumer-777")
+	o := consumerOf(8, "consumer-777")
 	b.ReportAllocs()
 	for b.Loop() {
 		m.Duplicate(o, 17*time.Minute)

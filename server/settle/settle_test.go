@@ -27,50 +27,50 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// world is a store, a registry with tenant 7, a journal and what settles it.
-type world struct {
-	t     *testing.T
-	clock *storagetest.Clock
-	store *storagetest.Model
-	rows  *storagetest.RegistryModel
-	list  *journal.Journal
-	log   strings.Builder
+// fixture holds a store, a registry with tenant 7, and a fail-open journal to reconcile.
+type fixture struct {
+	t             *testing.T
+	clock         *storagetest.Clock
+	store         *storagetest.Model
+	registryModel *storagetest.RegistryModel
+	failOpenLog   *journal.Journal
+	log           strings.Builder
 
-	mu       sync.Mutex
-	getting  func() error // before each read
-	applying func() error // after each change, in place of its answer
+	mu         sync.Mutex
+	readFault  func() error // runs before each store read
+	writeFault func() error // runs after each registry write and replaces its result
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{t: t, clock: storagetest.NewClock(storagetest.Start)}
+	w := &fixture{t: t, clock: storagetest.NewClock(storagetest.Start)}
 	w.store = storagetest.NewModel(w.clock.Now, claim.SweepGrace)
-	w.rows = storagetest.NewRegistryModel(w.clock.Now)
+	w.registryModel = storagetest.NewRegistryModel(w.clock.Now)
 	w.apply(registry.Change{
 		Tenants: []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 7, Name: "shop", State: registry.TenantActive})},
 		Audit:   []registry.AuditEntry{{Actor: "test", Action: "create"}},
 	})
 	var err error
-	w.list, err = journal.New(journal.Config{Dir: filepath.Join(t.TempDir(), "journal"), BytesMax: journal.BytesMin, Clock: w.clock.Now})
+	w.failOpenLog, err = journal.New(journal.Config{Dir: filepath.Join(t.TempDir(), "journal"), BytesMax: journal.BytesMin, Clock: w.clock.Now})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = w.list.Close() })
+	t.Cleanup(func() { _ = w.failOpenLog.Close() })
 	return w
 }
 
-func (w *world) apply(c registry.Change) {
+func (w *fixture) apply(c registry.Change) {
 	w.t.Helper()
 	c.ID = registry.ID(uuid.New())
-	if _, err := w.rows.Apply(w.t.Context(), c); err != nil {
+	if _, err := w.registryModel.Apply(w.t.Context(), c); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// Get and Apply are those of the world's store and registry, with faults.
-func (w *world) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+// Get and Apply delegate to the store and the registry, and inject the configured faults.
+func (w *fixture) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
 	w.mu.Lock()
-	fault := w.getting
+	fault := w.readFault
 	w.mu.Unlock()
 	if fault != nil {
 		if err := fault(); err != nil {
@@ -80,31 +80,31 @@ func (w *world) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	return w.store.Get(ctx, keys)
 }
 
-func (w *world) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
-	made, err := w.rows.Apply(ctx, c)
+func (w *fixture) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+	applied, err := w.registryModel.Apply(ctx, c)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err == nil && w.applying != nil {
-		err = w.applying()
+	if err == nil && w.writeFault != nil {
+		err = w.writeFault()
 	}
-	return made, err
+	return applied, err
 }
 
-func (w *world) faults(getting, applying func() error) {
+func (w *fixture) setFaults(readFault, writeFault func() error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.getting, w.applying = getting, applying
+	w.readFault, w.writeFault = readFault, writeFault
 }
 
-func (w *world) config() settle.Config {
+func (w *fixture) config() settle.Config {
 	return settle.Config{
-		Journal: w.list, Store: w, Registry: w, Clock: w.clock.Now, Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
+		Journal: w.failOpenLog, Store: w, Registry: w, Clock: w.clock.Now, Logger: slog.New(slog.NewTextHandler(&w.log, nil)),
 		Pause: func(ctx context.Context, _ time.Duration) error { return ctx.Err() },
 	}
 }
 
-// settler is one process's; a second one is the same server after a restart.
-func (w *world) settler(edit ...func(*settle.Config)) *settle.Settler {
+// newSettler simulates a server start. A second call simulates a restart.
+func (w *fixture) newSettler(edit ...func(*settle.Config)) *settle.Settler {
 	w.t.Helper()
 	cfg := w.config()
 	for _, e := range edit {
@@ -126,17 +126,17 @@ func key(consumer string, event int) claim.Key {
 	return claim.Key{Tenant: 7, Consumer: consumer, EventID: fmt.Sprint("event-", event)}
 }
 
-var content = []claim.Digest{{Scheme: "raw", Value: []byte("seven snacks")}}
+var digests = []claim.Digest{{Scheme: "raw", Value: []byte("seven snacks")}}
 
-func (w *world) journal(k claim.Key, a claim.AttemptID) {
+func (w *fixture) appendRun(k claim.Key, a claim.AttemptID) {
 	w.t.Helper()
-	if err := w.list.Append(w.t.Context(), []journal.Entry{{Key: k, Attempt: a, Digests: content, KeyID: "k1"}}); err != nil {
+	if err := w.failOpenLog.Append(w.t.Context(), []journal.Entry{{Key: k, Attempt: a, Digests: digests, KeyID: "k1"}}); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// claim is made by the store; done completes it in the same write.
-func (w *world) claim(k claim.Key, a claim.AttemptID, ds []claim.Digest, done bool) {
+// claim stores a claim. If done is set, it completes the claim in the same write.
+func (w *fixture) claim(k claim.Key, a claim.AttemptID, ds []claim.Digest, done bool) {
 	w.t.Helper()
 	r := claim.Request{Key: k, Attempt: a, Digests: ds, InsertBefore: claim.Never, Lease: time.Minute, Policy: claim.DefaultPolicy()}
 	if done {
@@ -148,61 +148,61 @@ func (w *world) claim(k claim.Key, a claim.AttemptID, ds []claim.Digest, done bo
 	}
 }
 
-// outage journals runs of two consumers that come to all there is.
-func (w *world) outage() {
-	for n := range 5 { // nothing is known of them
-		w.journal(key("orders", n), attempt(n))
+// recordOutage journals unprotected runs of two consumers that cover every reconciliation result.
+func (w *fixture) recordOutage() {
+	for n := range 5 { // the store has no record of these
+		w.appendRun(key("orders", n), attempt(n))
 	}
-	w.journal(key("orders", 0), attempt(0)) // its client asked again
-	w.journal(key("orders", 1), attempt(100))
-	w.journal(key("orders", 10), attempt(10)) // its claim had reached the store
-	w.claim(key("orders", 10), attempt(10), content, false)
-	w.journal(key("orders", 11), attempt(11)) // its client reconciled it
-	w.claim(key("orders", 11), attempt(11), content, true)
-	w.journal(key("orders", 12), attempt(12)) // it was delivered again and done
-	w.claim(key("orders", 12), attempt(112), content, true)
-	w.journal(key("billing", 20), attempt(20)) // somebody reused its ID
+	w.appendRun(key("orders", 0), attempt(0)) // a resend of the same attempt
+	w.appendRun(key("orders", 1), attempt(100))
+	w.appendRun(key("orders", 10), attempt(10)) // its claim had reached the store
+	w.claim(key("orders", 10), attempt(10), digests, false)
+	w.appendRun(key("orders", 11), attempt(11)) // its client reconciled it
+	w.claim(key("orders", 11), attempt(11), digests, true)
+	w.appendRun(key("orders", 12), attempt(12)) // another attempt completed it
+	w.claim(key("orders", 12), attempt(112), digests, true)
+	w.appendRun(key("billing", 20), attempt(20)) // its ID was reused for different content
 	w.claim(key("billing", 20), attempt(120), []claim.Digest{{Scheme: "raw", Value: []byte("eight snacks")}}, true)
-	w.journal(key("billing", 21), attempt(21)) // it is being handled
-	w.claim(key("billing", 21), attempt(121), content, false)
+	w.appendRun(key("billing", 21), attempt(21)) // another attempt is in progress
+	w.claim(key("billing", 21), attempt(121), digests, false)
 }
 
 const outageEntries = 12
 
-// counted is what the audit log says of a consumer.
-type counted struct {
+// auditCounts is one consumer's summary in the audit log.
+type auditCounts struct {
 	Entries, Events int64
 	Attempts        map[string]int64
 }
 
-func (w *world) audited() map[string]counted {
+func (w *fixture) audited() map[string]auditCounts {
 	w.t.Helper()
-	page, err := w.rows.Audit(w.t.Context(), registry.AuditQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	page, err := w.registryModel.Audit(w.t.Context(), registry.AuditQuery{Scope: registry.Of(7), Limit: registry.PageMax})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	out := map[string]counted{}
+	out := map[string]auditCounts{}
 	for i := range page.Entries {
 		e := &page.Entries[i]
 		if strings.Contains(string(e.After), "event-") {
 			w.t.Errorf("the audit log names an event: %s", e.After)
 		}
-		var c counted
+		var c auditCounts
 		if err := json.Unmarshal(e.After, &c); err != nil {
 			w.t.Fatal(err)
 		}
 		if _, twice := out[e.Target]; twice {
-			w.t.Errorf("%s is counted twice", e.Target)
+			w.t.Errorf("consumer %q has two audit entries, want one", e.Target)
 		}
 		out[e.Target] = c
 	}
 	return out
 }
 
-// findings are how many runs each finding counts, by consumer and kind.
-func (w *world) findings() map[string]int64 {
+// findings returns the number of runs in each finding, keyed by "consumer kind".
+func (w *fixture) findings() map[string]int64 {
 	w.t.Helper()
-	page, err := w.rows.Findings(w.t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	page, err := w.registryModel.Findings(w.t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -216,11 +216,11 @@ func (w *world) findings() map[string]int64 {
 			}
 		}
 		if err := json.Unmarshal(f.Details, &d); err != nil || len(d.Sample) == 0 || d.Sample[0].EventID == "" {
-			w.t.Errorf("%s: %v, %s", f.Kind, err, f.Details)
+			w.t.Errorf("finding %s has no sample event ID (error %v): %s", f.Kind, err, f.Details)
 		}
 		name := f.Consumer + " " + f.Kind
 		if _, twice := out[name]; twice {
-			w.t.Errorf("%s is there twice", name)
+			w.t.Errorf("finding %q exists twice, want once", name)
 		}
 		out[name] = d.Attempts
 	}
@@ -228,7 +228,7 @@ func (w *world) findings() map[string]int64 {
 }
 
 var (
-	wantAudit = map[string]counted{
+	wantAudit = map[string]auditCounts{
 		"orders":  {10, 8, map[string]int64{"UNKNOWN_RUN": 6, "UNCHANGED": 2, "MAY_RUN_TWICE": 1}},
 		"billing": {2, 2, map[string]int64{"CONFLICT": 1, "MAY_RUN_TWICE": 1}},
 	}
@@ -238,7 +238,7 @@ var (
 	}
 )
 
-func (w *world) wantSettled() {
+func (w *fixture) wantSettled() {
 	w.t.Helper()
 	if d := cmp.Diff(wantAudit, w.audited()); d != "" {
 		w.t.Errorf("audit log (-want +got):\n%s", d)
@@ -248,8 +248,8 @@ func (w *world) wantSettled() {
 	}
 }
 
-// records is everything that is stored of the tenant's claims.
-func (w *world) records() string {
+// records formats all stored claim records of the tenant.
+func (w *fixture) records() string {
 	w.t.Helper()
 	page, err := w.store.List(w.t.Context(), storage.List{Tenant: 7, Limit: storage.ListLimitMax})
 	if err != nil {
@@ -258,215 +258,208 @@ func (w *world) records() string {
 	return fmt.Sprintf("%+v", page.Records)
 }
 
-// once settles and demands that so many files went.
-func (w *world) once(s *settle.Settler, files int) {
+// settleOnce runs one pass and fails unless it reconciles that many journal files.
+func (w *fixture) settleOnce(s *settle.Settler, files int) {
 	w.t.Helper()
 	if n, err := s.Once(w.t.Context()); err != nil || n != files {
-		w.t.Fatalf("%d files were settled, want %d: %v", n, files, err)
+		w.t.Fatalf("%d files were reconciled, want %d: %v", n, files, err)
 	}
 }
 
-// TestSettle: every entry is accounted for, findings say what is doubtful, claims
-// stay as they are, and no line shows an event.
-func TestSettle(t *testing.T) {
+// Reconciling writes audit entries and findings. It changes no claim and logs no event ID.
+func TestJournalIsReconciledAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.outage()
-	before, s := w.records(), w.settler()
-	w.once(s, 0) // clients have their time
+	w := newFixture(t)
+	w.recordOutage()
+	before, s := w.records(), w.newSettler()
+	w.settleOnce(s, 0) // clients may still reconcile their own runs
 	w.clock.Advance(settle.GraceDefault - time.Microsecond)
-	w.once(s, 0)
-	if len(w.findings()) != 0 || w.list.Stats().Entries != outageEntries || w.list.Stats().Segments != 1 {
-		t.Errorf("before their time is over: %v, %+v", w.findings(), w.list.Stats())
+	w.settleOnce(s, 0)
+	if len(w.findings()) != 0 || w.failOpenLog.Stats().Entries != outageEntries || w.failOpenLog.Stats().Segments != 1 {
+		t.Errorf("during the grace period: findings = %v, journal = %+v; want no findings and all entries in one file", w.findings(), w.failOpenLog.Stats())
 	}
 	w.clock.Advance(time.Microsecond)
-	w.once(s, 1)
+	w.settleOnce(s, 1)
 	w.wantSettled()
 	if w.records() != before {
-		t.Errorf("claims were\n%s\nand are\n%s", before, w.records())
+		t.Errorf("reconciling changed the claims from\n%s\nto\n%s", before, w.records())
 	}
-	n := s.Stats()
+	stats := s.Stats()
 	sum := int64(0)
-	for _, settled := range n.Settled {
+	for _, settled := range stats.Settled {
 		sum += settled
 	}
-	if sum != 11 || n.Files != 1 || n.Findings != 4 || w.list.Stats().Entries != 0 || w.list.Stats().Removed != outageEntries {
-		t.Errorf("%+v, journal %+v", n, w.list.Stats())
+	if sum != 11 || stats.Files != 1 || stats.Findings != 4 || w.failOpenLog.Stats().Entries != 0 || w.failOpenLog.Stats().Removed != outageEntries {
+		t.Errorf("stats = %+v, journal = %+v; want 11 distinct runs, 1 file, 4 findings and an empty journal", stats, w.failOpenLog.Stats())
 	}
-	w.once(s, 0)
+	w.settleOnce(s, 0)
 	if strings.Contains(w.log.String(), "event-") || !strings.Contains(w.log.String(), "entries=12") {
-		t.Errorf("log: %s", w.log.String())
+		t.Errorf("log = %s, want entries=12 and no event ID", w.log.String())
 	}
 }
 
-// TestCrash: a process that ends after any of its changes and before the file is
-// removed has the next one go on; nothing is counted or raised twice, although
-// runs have come to something else meanwhile.
-func TestCrash(t *testing.T) {
+// The process stops after a registry write, before it removes the journal file.
+func TestRestartAfterACrashCountsNoRunTwice(t *testing.T) {
 	t.Parallel()
-	for changes := range 2 { // before it is known that the first one is made, or the last one
-		w := newWorld(t)
-		w.outage()
+	for confirmedWrites := range 2 { // lose the reply to the first write, then to the last
+		w := newFixture(t)
+		w.recordOutage()
 		w.clock.Advance(settle.GraceDefault)
-		made := 0
-		w.faults(nil, func() error {
-			if made++; made > changes {
+		writes := 0
+		w.setFaults(nil, func() error {
+			if writes++; writes > confirmedWrites {
 				return storage.ErrUnknown
 			}
 			return nil
 		})
-		if n, err := w.settler().Once(t.Context()); n != 0 || !errors.Is(err, storage.ErrUnknown) {
-			t.Fatalf("%d files, %v", n, err)
+		if n, err := w.newSettler().Once(t.Context()); n != 0 || !errors.Is(err, storage.ErrUnknown) {
+			t.Fatalf("Once = %d files, %v; want 0, ErrUnknown", n, err)
 		}
-		if w.list.Stats().Entries != outageEntries {
-			t.Fatalf("the file is gone: %+v", w.list.Stats())
+		if w.failOpenLog.Stats().Entries != outageEntries {
+			t.Fatalf("journal = %+v, want all entries kept after the failure", w.failOpenLog.Stats())
 		}
-		w.faults(nil, nil)
-		if changes == 1 { // what was counted is not counted as something else as well
-			w.claim(key("orders", 2), attempt(102), content, true)
-			w.claim(key("billing", 30), attempt(130), content, true)
+		w.setFaults(nil, nil)
+		if confirmedWrites == 1 { // a counted run is not recounted when its record changes
+			w.claim(key("orders", 2), attempt(102), digests, true)
+			w.claim(key("billing", 30), attempt(130), digests, true)
 		}
-		w.journal(key("orders", 40), attempt(40)) // for the next file
-		s := w.settler()
-		w.once(s, 1)
+		w.appendRun(key("orders", 40), attempt(40)) // for the next file
+		s := w.newSettler()
+		w.settleOnce(s, 1)
 		w.wantSettled()
-		if n := w.list.Stats(); n.Entries != 1 {
-			t.Errorf("after %d changes: %+v", changes, n)
+		if n := w.failOpenLog.Stats(); n.Entries != 1 {
+			t.Errorf("after %d confirmed writes: journal = %+v, want only the 1 new entry", confirmedWrites, n)
 		}
 	}
 }
 
-// TestStoreAway: as long as the store does not answer nothing is concluded, and
-// then all is.
-func TestStoreAway(t *testing.T) {
+func TestNothingIsReconciledUntilTheStoreRecovers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.outage()
+	w := newFixture(t)
+	w.recordOutage()
 	w.clock.Advance(settle.GraceDefault)
-	s := w.settler()
-	asked := 0
-	w.faults(func() error { asked++; return storage.ErrUnavailable }, nil)
+	s := w.newSettler()
+	reads := 0
+	w.setFaults(func() error { reads++; return storage.ErrUnavailable }, nil)
 	for range 3 {
 		if n, err := s.Once(t.Context()); n != 0 || !errors.Is(err, storage.ErrUnavailable) {
-			t.Fatalf("%d files, %v", n, err)
+			t.Fatalf("Once = %d files, %v; want 0, ErrUnavailable", n, err)
 		}
 	}
-	if w.list.Stats().Segments > 2 || asked != 15 || len(w.audited()) != 0 {
-		t.Errorf("%d files, asked %d times", w.list.Stats().Segments, asked)
+	if w.failOpenLog.Stats().Segments > 2 || reads != 15 || len(w.audited()) != 0 {
+		t.Errorf("%d journal files and %d reads, want at most 2 files, 15 reads (5 per pass) and no audit entries", w.failOpenLog.Stats().Segments, reads)
 	}
+	// A pass survives two failed reads.
 	failing := 3
-	w.faults(func() error {
+	w.setFaults(func() error {
 		if failing--; failing > 0 {
 			return storage.ErrUnavailable
 		}
 		return nil
 	}, nil)
-	w.once(s, 1)
+	w.settleOnce(s, 1)
 	w.wantSettled()
 }
 
-// TestFull: a journal that is half full does not wait for clients.
-func TestFull(t *testing.T) {
+func TestHalfFullJournalSkipsTheGracePeriod(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	k := claim.Key{Tenant: 7, Consumer: "orders"}
 	batch := make([]journal.Entry, journal.EntriesMax)
-	for n := 0; w.list.Stats().Bytes <= journal.BytesMin/2; n++ {
+	for n := 0; w.failOpenLog.Stats().Bytes <= journal.BytesMin/2; n++ {
 		for i := range batch {
 			k.EventID = fmt.Sprintf("event-%d-%d-%s", n, i, strings.Repeat("x", 400))
 			batch[i] = journal.Entry{Key: k, Attempt: attempt(1)}
 		}
-		if err := w.list.Append(t.Context(), batch); err != nil {
+		if err := w.failOpenLog.Append(t.Context(), batch); err != nil {
 			t.Fatal(err)
 		}
 	}
-	held := w.list.Stats().Entries
-	s := w.settler()
+	held := w.failOpenLog.Stats().Entries
+	s := w.newSettler()
 	if n, err := s.Once(t.Context()); n == 0 || err != nil {
-		t.Fatalf("%d files, %v", n, err)
+		t.Fatalf("Once = %d files, %v; want at least 1 file", n, err)
 	}
 	n := s.Stats()
-	if n.Settled[claim.RunUnknown] != int64(held-w.list.Stats().Entries) || n.Findings != n.Files || w.list.Stats().Bytes > journal.BytesMin/2 {
-		t.Errorf("%+v of %d entries, journal %+v", n, held, w.list.Stats())
+	if n.Settled[claim.RunUnknown] != int64(held-w.failOpenLog.Stats().Entries) || n.Findings != n.Files || w.failOpenLog.Stats().Bytes > journal.BytesMin/2 {
+		t.Errorf("stats = %+v for %d entries, journal = %+v; want every removed entry counted, one finding per file and at most half the capacity used", n, held, w.failOpenLog.Stats())
 	}
 }
 
-// TestTenantWithoutRow: where no finding can stand the audit log has the counts.
-func TestTenantWithoutRow(t *testing.T) {
+func TestTenantOutsideTheRegistryGetsAnAuditEntryButNoFinding(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	k := key("orders", 1)
 	k.Tenant = 9
-	w.journal(k, attempt(1))
+	w.appendRun(k, attempt(1))
 	w.clock.Advance(settle.GraceDefault)
-	s := w.settler()
-	w.once(s, 1)
-	page, err := w.rows.Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(9), Limit: 10})
+	s := w.newSettler()
+	w.settleOnce(s, 1)
+	page, err := w.registryModel.Audit(t.Context(), registry.AuditQuery{Scope: registry.Of(9), Limit: 10})
 	if err != nil || len(page.Entries) != 1 || s.Stats().Findings != 0 {
-		t.Errorf("%+v, %v, %+v", page.Entries, err, s.Stats())
+		t.Errorf("audit entries = %+v (error %v), stats = %+v; want 1 entry and no findings", page.Entries, err, s.Stats())
 	}
 }
 
-// TestSample: with the largest IDs that there are a finding is still one that the
-// registry takes.
-func TestSample(t *testing.T) {
+func TestFindingWithTheLongestEventIDsFitsInTheRegistry(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for n := range 50 {
 		k := key("orders", 0)
 		k.EventID = fmt.Sprintf("%03d", n) + strings.Repeat("\x01", claim.EventIDBytesMax-3) // six times as long in JSON
-		w.journal(k, attempt(n))
+		w.appendRun(k, attempt(n))
 	}
 	w.clock.Advance(settle.GraceDefault)
-	w.once(w.settler(), 1)
-	page, err := w.rows.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: 10})
+	w.settleOnce(w.newSettler(), 1)
+	page, err := w.registryModel.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: 10})
 	if err != nil || len(page.Findings) != 1 || len(page.Findings[0].Details) < 10_000 {
-		t.Fatalf("%d findings, %v", len(page.Findings), err)
+		t.Fatalf("%d findings (error %v), want 1 with at least 10,000 bytes of details", len(page.Findings), err)
 	}
 }
 
-// TestManyConsumers: whoever makes a consumer of each event does not make a finding of
-// each. What is not counted apart is counted all the same, twice over a crash neither.
-func TestManyConsumers(t *testing.T) {
+// A client that uses a new consumer for each event must not create a finding for each.
+// Consumers beyond the first 100 are grouped under an empty name, and are counted
+// once even if the first pass fails.
+func TestConsumersBeyondTheLimitShareOneFindingPerKind(t *testing.T) {
 	t.Parallel()
-	const apart, together = 100, 7
-	w := newWorld(t)
+	const individual, grouped = 100, 7
+	w := newFixture(t)
 	var entries []journal.Entry
-	for n := range apart + together {
+	for n := range individual + grouped {
 		entries = append(entries, journal.Entry{Key: key(fmt.Sprint("consumer-", n), n), Attempt: attempt(n), KeyID: "k1"})
 	}
 	entries = append(entries, journal.Entry{Key: key("consumer-0", 999), Attempt: attempt(999)})
-	if err := w.list.Append(t.Context(), entries); err != nil {
+	if err := w.failOpenLog.Append(t.Context(), entries); err != nil {
 		t.Fatal(err)
 	}
-	w.claim(key(fmt.Sprint("consumer-", apart), apart), attempt(0), nil, true) // of one of those together
+	w.claim(key(fmt.Sprint("consumer-", individual), individual), attempt(0), nil, true) // one grouped consumer's event may have run twice
 	w.clock.Advance(settle.GraceDefault)
 	left := 2
-	w.faults(nil, func() error {
+	w.setFaults(nil, func() error {
 		if left--; left < 0 {
-			return storage.ErrUnavailable // it stays away: the file is settled again
+			return storage.ErrUnavailable // the outage lasts, so the file needs a second pass
 		}
 		return nil
 	})
-	s := w.settler()
+	s := w.newSettler()
 	if _, err := s.Once(t.Context()); err == nil {
-		t.Fatal("settled without a registry")
+		t.Fatal("Once succeeded while the registry was unavailable")
 	}
-	w.faults(nil, nil)
-	w.once(s, 1)
-	page, err := w.rows.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
-	if err != nil || len(page.Findings) != apart+2 {
-		t.Fatalf("%d findings, %v", len(page.Findings), err)
+	w.setFaults(nil, nil)
+	w.settleOnce(s, 1)
+	page, err := w.registryModel.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	if err != nil || len(page.Findings) != individual+2 {
+		t.Fatalf("%d findings (error %v), want %d", len(page.Findings), err, individual+2)
 	}
 	named := 0
 	for _, f := range page.Findings {
 		if f.Consumer != "" {
 			if named++; strings.Contains(string(f.Details), `"consumer"`) {
-				t.Errorf("%s: %s", f.Consumer, f.Details)
+				t.Errorf("the finding of %s repeats the consumer in its details: %s", f.Consumer, f.Details)
 			}
 			continue
 		}
-		want, missing := together-1, ""
+		want, missing := grouped-1, ""
 		if f.Kind == "reconcile.may_run_twice" {
 			want, missing = 1, "consumer-101"
 		}
@@ -475,41 +468,39 @@ func TestManyConsumers(t *testing.T) {
 		}
 	}
 	all := w.audited()
-	if c := all[""]; named != apart || c.Entries != together || all["consumer-0"].Entries != 2 {
-		t.Errorf("%d named; %+v, %+v", named, c, all["consumer-0"])
+	if c := all[""]; named != individual || c.Entries != grouped || all["consumer-0"].Entries != 2 {
+		t.Errorf("%d findings name a consumer, grouped counts = %+v, consumer-0 = %+v; want 100, 7 entries and 2 entries", named, c, all["consumer-0"])
 	}
 }
 
-// TestLenient: what digests without a common scheme mean is the consumer's choice.
-func TestLenient(t *testing.T) {
+// The journal entry and the record have digests with no scheme in common.
+func TestIncomparableDigestsConflictUnlessTheConsumerIsLenient(t *testing.T) {
 	t.Parallel()
 	for lenient, want := range map[bool]string{true: "orders reconcile.may_run_twice", false: "orders reconcile.conflict"} {
-		w := newWorld(t)
-		w.journal(key("orders", 1), attempt(1))
+		w := newFixture(t)
+		w.appendRun(key("orders", 1), attempt(1))
 		w.claim(key("orders", 1), attempt(2), []claim.Digest{{Scheme: "jcs", Value: []byte("seven snacks")}}, true)
 		w.clock.Advance(settle.GraceDefault)
-		w.once(w.settler(func(c *settle.Config) {
+		w.settleOnce(w.newSettler(func(c *settle.Config) {
 			c.Lenient = func(id claim.TenantID, consumer string) bool { return lenient && id == 7 && consumer == "orders" }
 		}), 1)
 		if got := w.findings(); got[want] != 1 {
-			t.Errorf("lenient %v: %v", lenient, got)
+			t.Errorf("lenient = %v: findings = %v, want one run in %q", lenient, got, want)
 		}
 	}
 }
 
-// TestRun: the loop looks every period, outlives failures, paces its reads, and
-// ends with its context.
-func TestRun(t *testing.T) {
+func TestRunRetriesAfterAnOutageAndLimitsItsReadRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		began := time.Now()
+		w := newFixture(t)
+		start := time.Now()
 		for n := range 300 {
-			w.journal(key("orders", n), attempt(n))
+			w.appendRun(key("orders", n), attempt(n))
 		}
-		w.faults(func() error { return storage.ErrUnavailable }, nil)
-		s := w.settler(func(c *settle.Config) {
-			c.Clock = func() time.Time { return storagetest.Start.Add(time.Since(began)) }
+		w.setFaults(func() error { return storage.ErrUnavailable }, nil)
+		s := w.newSettler(func(c *settle.Config) {
+			c.Clock = func() time.Time { return storagetest.Start.Add(time.Since(start)) }
 			c.Grace, c.Rate = time.Minute, 100
 			c.Pause = func(ctx context.Context, d time.Duration) error {
 				select {
@@ -526,32 +517,31 @@ func TestRun(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		if n := s.Stats(); n.Failures < 3 || n.Files != 0 {
-			t.Errorf("while the store was away: %+v", n)
+			t.Errorf("during the outage: stats = %+v, want at least 3 failures and no reconciled file", n)
 		}
-		w.faults(nil, nil)
-		back := time.Now()
+		w.setFaults(nil, nil)
+		recovered := time.Now()
 		for s.Stats().Files == 0 {
 			time.Sleep(100 * time.Millisecond)
 			synctest.Wait()
 		}
-		if took := time.Since(back); took < 3*time.Second || took > 3*time.Second+settle.PeriodDefault+3*time.Second {
-			t.Errorf("300 keys at 100 per second took %v", took)
+		if took := time.Since(recovered); took < 3*time.Second || took > 3*time.Second+settle.PeriodDefault+3*time.Second {
+			t.Errorf("300 keys at 100 per second took %v, want between 3 s and one period plus 6 s", took)
 		}
 		cancel()
 		if err := <-ended; err != nil {
 			t.Errorf("Run: %v", err)
 		}
-		_ = w.list.Close()
+		_ = w.failOpenLog.Close()
 	})
 }
 
-// TestConfig: all faults at once.
-func TestConfig(t *testing.T) {
+func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	t.Parallel()
 	_, err := settle.New(settle.Config{Period: -1})
 	for _, field := range []string{"Journal", "Store", "Registry", "Clock", "Pause", "Period"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("nothing about %s: %v", field, err)
+			t.Errorf("the error does not name %s: %v", field, err)
 		}
 	}
 }

@@ -25,8 +25,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// sentinels are all exported ones of the packages that the server calls;
-// TestEverySentinel reads the sources to see that none is missing.
+// sentinels lists the exported errors of the packages that the server calls.
 var sentinels = map[string]error{
 	"storage.ErrUnavailable": storage.ErrUnavailable, "storage.ErrUnknown": storage.ErrUnknown,
 	"storage.ErrFull": storage.ErrFull, "storage.ErrClockSuspect": storage.ErrClockSuspect,
@@ -38,15 +37,15 @@ var sentinels = map[string]error{
 	"tenant.ErrUnknownConsumer": tenant.ErrUnknownConsumer, "tenant.ErrFaultyConsumer": tenant.ErrFaultyConsumer,
 }
 
-// notOfCalls are sentinels that no call meets: they are for who starts a server.
-var notOfCalls = map[string]bool{"tenant.ErrNotLoaded": true, "tenant.ErrStopped": true, "storage.ErrCopyLock": true}
+// startupErrors occur only while a server starts or stops, so no API call returns them.
+var startupErrors = map[string]bool{"tenant.ErrNotLoaded": true, "tenant.ErrStopped": true, "storage.ErrCopyLock": true}
 
-func TestEverySentinel(t *testing.T) {
+func TestEveryExportedErrorHasAnAPIMapping(t *testing.T) {
 	t.Parallel()
 	found := 0
 	for pkg, dir := range map[string]string{"storage": "../../../storage", "arbiter": "../../arbiter", "tenant": "../../tenant"} {
 		for _, name := range exportedErrors(t, dir) {
-			if notOfCalls[pkg+"."+name] {
+			if startupErrors[pkg+"."+name] {
 				continue
 			}
 			found++
@@ -55,13 +54,14 @@ func TestEverySentinel(t *testing.T) {
 			}
 		}
 	}
+	// The sources and the sentinels map must list the same errors.
 	if found != len(sentinels) {
-		t.Errorf("%d sentinels in the sources, %d here", found, len(sentinels))
+		t.Errorf("the sources declare %d exported errors, but this test lists %d", found, len(sentinels))
 	}
 	for name, sentinel := range sentinels {
 		r, ok := errorRow(fmt.Errorf("some action: %w", sentinel))
 		if !ok || !errors.Is(sentinel, r.sentinel) || r.message == "" {
-			t.Errorf("%s has no row of its own", name)
+			t.Errorf("%s has no dedicated row with a message in the error table", name)
 		}
 	}
 }
@@ -100,74 +100,73 @@ func exportedErrors(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// madeElsewhere says who makes the reasons that no sentinel leads to.
-var madeElsewhere = map[warifuv1.Reason]error{
+// nonSentinelReasons lists the reasons that no sentinel error maps to, each with an example
+// error. A nil example means that the package named beside it produces and tests the reason.
+var nonSentinelReasons = map[warifuv1.Reason]error{
 	warifuv1.Reason_REASON_UNSPECIFIED:       fault.Of(connect.NewError(connect.CodeUnimplemented, "unknown")),
 	warifuv1.Reason_REASON_INVALID_FIELD:     fault.Invalid("field", "limit"),
-	warifuv1.Reason_REASON_UNAUTHENTICATED:   nil, // interceptor.Authenticate: TestUnauthenticated
-	warifuv1.Reason_REASON_PERMISSION_DENIED: nil, // interceptor.Authenticate: TestScopes
+	warifuv1.Reason_REASON_UNAUTHENTICATED:   nil, // interceptor.Authenticate
+	warifuv1.Reason_REASON_PERMISSION_DENIED: nil, // interceptor.Authenticate
 	warifuv1.Reason_REASON_ATTEMPT_ENDED:     ErrAttemptEnded,
 	warifuv1.Reason_REASON_RESTORED:          ErrRestored,
-	warifuv1.Reason_REASON_TENANT_SUSPENDED:  nil, // interceptor.Authenticate: TestOperatorsDay
+	warifuv1.Reason_REASON_TENANT_SUSPENDED:  nil, // interceptor.Authenticate
 	warifuv1.Reason_REASON_QUOTA_EXCEEDED:    interceptor.QuotaFault(quota.ShareExceeded()),
 	warifuv1.Reason_REASON_NOT_FOUND:         adminapi.ErrNoTenant,
-	warifuv1.Reason_REASON_ALREADY_EXISTS:    nil, // package admin: TestChangeIsMadeOnce
+	warifuv1.Reason_REASON_ALREADY_EXISTS:    nil, // package admin
 	warifuv1.Reason_REASON_CONFLICT:          Conflict(&storage.Found{Record: claim.Record{State: claim.Released, ExpiresAt: claim.Never}}),
 }
 
-// TestEveryReason: each reason is made by a sentinel or by somebody who is
-// named, and each has a code of its own.
-func TestEveryReason(t *testing.T) {
+func TestEveryReasonHasOneSourceAndAStatusCode(t *testing.T) {
 	t.Parallel()
-	made := map[warifuv1.Reason]bool{}
+	fromSentinel := map[warifuv1.Reason]bool{}
 	for _, r := range rows {
-		made[r.reason] = true
+		fromSentinel[r.reason] = true
 		f := ForWrite(fmt.Errorf("some action: %w", r.sentinel))
 		if f.Reason != r.reason || !errors.Is(f, r.sentinel) {
-			t.Errorf("%v became %v", r.sentinel, f.Reason)
+			t.Errorf("%v maps to %v, want %v wrapping the sentinel", r.sentinel, f.Reason, r.reason)
 		}
 	}
 	for number, name := range warifuv1.Reason_name {
 		reason := warifuv1.Reason(number)
-		other, elsewhere := madeElsewhere[reason]
-		if made[reason] == elsewhere {
-			t.Errorf("%s is made by a sentinel: %v, by somebody else: %v", name, made[reason], elsewhere)
+		example, listed := nonSentinelReasons[reason]
+		if fromSentinel[reason] == listed {
+			t.Errorf("%s: mapped from a sentinel = %v, in nonSentinelReasons = %v, want exactly one", name, fromSentinel[reason], listed)
 		}
-		if other != nil && fault.Of(other).Reason != reason {
-			t.Errorf("%s: made elsewhere as %v", name, fault.Of(other).Reason)
+		if example != nil && fault.Of(example).Reason != reason {
+			t.Errorf("the example error for %s has reason %v", name, fault.Of(example).Reason)
 		}
 		f := fault.New(reason, "text")
 		if f.Code() == 0 || f.Code() == connect.CodeUnknown {
-			t.Errorf("%s has code %v", name, f.Code())
+			t.Errorf("%s has code %v, want a specific error code", name, f.Code())
 		}
-		again := f.Code() == connect.CodeUnavailable || f.Code() == connect.CodeResourceExhausted
-		if (f.RetryAfter() > 0) != again {
-			t.Errorf("%s: code %v, retry_after %v", name, f.Code(), f.RetryAfter())
+		retryable := f.Code() == connect.CodeUnavailable || f.Code() == connect.CodeResourceExhausted
+		if (f.RetryAfter() > 0) != retryable {
+			t.Errorf("%s: code %v, retry_after %v, want retry_after only for Unavailable and ResourceExhausted", name, f.Code(), f.RetryAfter())
 		}
 	}
 }
 
-// TestNotApplied: only these leave open whether something was applied. The
-// promise of all others is theirs to keep: whoever adds a reason decides here.
-func TestNotApplied(t *testing.T) {
+// Every other reason promises that nothing was applied. A new reason must keep that
+// promise or be added to the map below.
+func TestOnlyUnknownOutcomeAndInternalErrorsMayHaveApplied(t *testing.T) {
 	t.Parallel()
-	open := map[warifuv1.Reason]bool{warifuv1.Reason_REASON_OUTCOME_UNKNOWN: true, warifuv1.Reason_REASON_INTERNAL: true}
+	mayHaveApplied := map[warifuv1.Reason]bool{warifuv1.Reason_REASON_OUTCOME_UNKNOWN: true, warifuv1.Reason_REASON_INTERNAL: true}
 	for number, name := range warifuv1.Reason_name {
 		reason := warifuv1.Reason(number)
-		if fault.New(reason, "").NotApplied() == open[reason] {
-			t.Errorf("%s: not applied = %v", name, !open[reason])
+		if fault.New(reason, "").NotApplied() == mayHaveApplied[reason] {
+			t.Errorf("%s: NotApplied() = %v, want %v", name, mayHaveApplied[reason], !mayHaveApplied[reason])
 		}
 	}
-	// Unknown wins over whatever it wraps: their promise does not hold then.
+	// ErrUnknown takes precedence over an error that alone would mean "not applied".
 	for _, other := range []error{context.Canceled, context.DeadlineExceeded, storage.ErrUnavailable, storage.ErrClosed} {
 		if f := ForWrite(fmt.Errorf("%w (%w)", storage.ErrUnknown, other)); f.NotApplied() {
-			t.Errorf("unknown that wraps %v promises that nothing was applied", other)
+			t.Errorf("ErrUnknown wrapping %v: NotApplied() = true, want false", other)
 		}
 	}
 	if f := ForWrite(errors.New("never seen before")); f.Reason != warifuv1.Reason_REASON_INTERNAL || f.NotApplied() {
-		t.Errorf("an unclassified error became %v", f)
+		t.Errorf("an unclassified error maps to %v, want INTERNAL that may have been applied", f)
 	}
 	if f := interceptor.Ended(context.DeadlineExceeded); f.Reason != warifuv1.Reason_REASON_DEADLINE_EXCEEDED || !f.NotApplied() {
-		t.Errorf("an ended deadline became %v", f)
+		t.Errorf("an expired deadline maps to %v, want DEADLINE_EXCEEDED and not applied", f)
 	}
 }

@@ -47,8 +47,7 @@ func benchResponse() *warifuv1.BatchClaimResponse {
 	return m
 }
 
-// BenchmarkCodec is one batch of 128, by the server's codec and by the plain one
-// that it stands in for.
+// BenchmarkCodec compares the server's codec with Connect's standard one on a batch of 128.
 func BenchmarkCodec(b *testing.B) {
 	request, response := benchRequest(), benchResponse()
 	encoded, err := proto.Marshal(request)
@@ -58,7 +57,7 @@ func BenchmarkCodec(b *testing.B) {
 	for _, side := range []struct {
 		name  string
 		codec connect.Codec
-	}{{"ours", NewBinary()}, {"plain", connectproto.NewBinaryCodec()}} {
+	}{{"server", NewBinary()}, {"standard", connectproto.NewBinaryCodec()}} {
 		b.Run("decode/"+side.name, func(b *testing.B) {
 			b.ReportAllocs()
 			var src bytes.Buffer
@@ -83,15 +82,15 @@ func BenchmarkCodec(b *testing.B) {
 	}
 }
 
-// BenchmarkShape is what reading the bytes before decoding costs.
-func BenchmarkShape(b *testing.B) {
+// The codec scans a request's bytes to bound its size before it decodes them.
+func BenchmarkScanBeforeDecoding(b *testing.B) {
 	encoded, err := proto.Marshal(benchRequest())
 	if err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {
 		if schemas[reflect.TypeFor[*warifuv1.BatchClaimRequest]()].scan(encoded).irregular {
-			b.Fatal("strange")
+			b.Fatal("scan reported a well-formed request as irregular")
 		}
 	}
 }

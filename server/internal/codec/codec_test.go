@@ -18,8 +18,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// full is a batch with as many parts as the contract allows.
-func full() *warifuv1.BatchClaimRequest {
+// largestBatch has as many items, digests and metadata entries as the API allows.
+func largestBatch() *warifuv1.BatchClaimRequest {
 	m := &warifuv1.BatchClaimRequest{}
 	for range claim.BatchItemsMax {
 		item := &warifuv1.ClaimRequest{Record: &warifuv1.Completion{Metadata: map[string]string{}}}
@@ -34,21 +34,21 @@ func full() *warifuv1.BatchClaimRequest {
 	return m
 }
 
-// field is one length-delimited field, n times.
+// field encodes one length-delimited protobuf field, repeated n times.
 func field(number protowire.Number, value []byte, n int) []byte {
 	one := protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), value)
 	return bytes.Repeat(one, n)
 }
 
-// TestExcessiveBinary: what decodes to too much is refused before it does.
-func TestExcessiveBinary(t *testing.T) {
+// A small request can decode into very many messages. The codec counts them first.
+func TestBinaryRequestWithTooManySubmessagesIsRefused(t *testing.T) {
 	t.Parallel()
-	pad := field(15, make([]byte, 30_000), 1) // long enough to be looked at
+	pad := field(15, make([]byte, 30_000), 1) // makes the request long enough to be counted
 	rows := []struct {
-		name string
-		data []byte
-		into proto.Message
-		want bool
+		name    string
+		data    []byte
+		into    proto.Message
+		refused bool
 	}{
 		{"items", field(1, nil, messagesMax+1), &warifuv1.BatchClaimRequest{}, true},
 		{"items at the bound", append(field(1, nil, messagesMax), pad...), &warifuv1.BatchClaimRequest{}, false},
@@ -61,7 +61,7 @@ func TestExcessiveBinary(t *testing.T) {
 		{"metadata of records that merge", field(8, field(4, nil, 2), messagesMax), &warifuv1.ClaimRequest{}, true},
 		{"metadata of a completion", field(5, field(4, nil, messagesMax+1), 1), &warifuv1.CompleteRequest{}, true},
 		{"items with tags of two bytes", bytes.Repeat([]byte{0x8a, 0x00, 0}, messagesMax+1), &warifuv1.BatchClaimRequest{}, true},
-		{"items behind a strange field", append([]byte{0x10, 1}, field(1, nil, messagesMax+1)...), &warifuv1.BatchClaimRequest{}, true},
+		{"items after an unknown field", append([]byte{0x10, 1}, field(1, nil, messagesMax+1)...), &warifuv1.BatchClaimRequest{}, true},
 		{"metadata of a batch", field(1, field(5, field(4, nil, 30), 1), 500), &warifuv1.BatchCompleteRequest{}, true},
 		{"one long field", field(2, make([]byte, 1<<20), 1), &warifuv1.ClaimRequest{}, false},
 		{"malformed", append(field(1, nil, 10), bytes.Repeat([]byte{0xff}, 1<<20)...), &warifuv1.BatchClaimRequest{}, false},
@@ -70,13 +70,13 @@ func TestExcessiveBinary(t *testing.T) {
 	for _, row := range rows {
 		err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(row.data), row.into)
 		var f *fault.Fault
-		if got := errors.As(err, &f); got != row.want || got && f.Limit != limitRequest {
-			t.Errorf("%s: %v, want refused %v", row.name, err, row.want)
+		if got := errors.As(err, &f); got != row.refused || got && f.Limit != limitRequest {
+			t.Errorf("%s: error = %v, want refused for its size = %v", row.name, err, row.refused)
 		}
 	}
 }
 
-func TestExcessiveJSON(t *testing.T) {
+func TestJSONRequestWithTooManyTokensIsRefused(t *testing.T) {
 	t.Parallel()
 	items := func(item string, n int) string {
 		return `{"items":[` + strings.TrimSuffix(strings.Repeat(item+",", n), ",") + "]}"
@@ -88,22 +88,20 @@ func TestExcessiveJSON(t *testing.T) {
 		{"items", items("{}", tokensMax), true},
 		{"digests", items(`{"digests":[{},{},{},{},{},{},{},{},{},{}]}`, 3000), true},
 		{"metadata", `{"items":[{"record":{"metadata":{` + strings.Repeat(`"a":"",`, tokensMax) + `"b":""}}}]}`, true},
-		{"items below", items("{}", tokensMax-2), false},
+		{"items below the limit", items("{}", tokensMax-2), false},
 		{"braces in a string", items(`{"eventId":"`+strings.Repeat("{:", tokensMax)+`"}`, 1), false},
-		{"braces behind a quoted quote", items(`{"eventId":"\"`+strings.Repeat("{:", tokensMax)+`"}`, 1), false},
-		{"braces behind a quoted backslash", `{"eventId":"\\","x":[` + strings.Repeat("{:", tokensMax), true},
+		{"braces after an escaped quote", items(`{"eventId":"\"`+strings.Repeat("{:", tokensMax)+`"}`, 1), false},
+		{"braces after an escaped backslash", `{"eventId":"\\","x":[` + strings.Repeat("{:", tokensMax), true},
 	} {
 		if got := excessiveJSON([]byte(row.text)); got != row.want {
-			t.Errorf("%s: excessive %v, want %v", row.name, got, row.want)
+			t.Errorf("%s: excessiveJSON = %v, want %v", row.name, got, row.want)
 		}
 	}
 }
 
-// TestFullBatchIsNotExcessive: the largest valid batch is decoded, to what the
-// plain codecs make of it.
-func TestFullBatchIsNotExcessive(t *testing.T) {
+func TestLargestValidBatchIsDecoded(t *testing.T) {
 	t.Parallel()
-	m := full()
+	m := largestBatch()
 	binary, err := proto.Marshal(m)
 	if err != nil {
 		t.Fatal(err)
@@ -114,35 +112,35 @@ func TestFullBatchIsNotExcessive(t *testing.T) {
 	}
 	got := &warifuv1.BatchClaimRequest{}
 	if err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(binary), got); err != nil || !proto.Equal(got, m) {
-		t.Errorf("binary: %v", err)
+		t.Errorf("binary: the batch did not survive a round trip (error %v)", err)
 	}
 	got = &warifuv1.BatchClaimRequest{}
 	if err := NewJSON().UnmarshalRead(t.Context(), bytes.NewBuffer(text), got); err != nil || !proto.Equal(got, m) {
-		t.Errorf("JSON: %v", err)
+		t.Errorf("JSON: the batch did not survive a round trip (error %v)", err)
 	}
 	if n := schemas[reflect.TypeOf(m)].scan(binary).messages; n != messagesMax {
 		t.Errorf("a full batch counts %d messages, want %d", n, messagesMax)
 	}
-	// From anything but a buffer the plain codec reads.
+	// For any source other than a bytes.Buffer, the codec falls back to the standard one.
 	got = &warifuv1.BatchClaimRequest{}
 	if err := NewBinary().UnmarshalRead(t.Context(), bytes.NewReader(binary), got); err != nil || !proto.Equal(got, m) {
-		t.Errorf("from a reader: %v", err)
+		t.Errorf("from a reader: the batch did not survive a round trip (error %v)", err)
 	}
 }
 
-// TestShapes holds the shapes against the schema: every repeated message field
-// that a request can reach is counted.
-func TestShapes(t *testing.T) {
+// This compares the scanner's schemas with the protobuf descriptors. An uncounted field
+// would escape the size limit.
+func TestEveryRepeatedMessageFieldOfARequestIsCounted(t *testing.T) {
 	t.Parallel()
 	for _, m := range []proto.Message{
 		&warifuv1.ClaimRequest{}, &warifuv1.BatchClaimRequest{}, &warifuv1.CompleteRequest{}, &warifuv1.BatchCompleteRequest{},
 		&warifuv1.ExtendRequest{}, &warifuv1.LookupRequest{}, &warifuv1.ReleaseRequest{}, &warifuv1.GetPolicyRequest{}, &warifuv1.ListClaimsRequest{},
 	} {
-		checkShape(t, m.ProtoReflect().Descriptor(), schemas[reflect.TypeOf(m)])
+		checkRepeatedFieldsCounted(t, m.ProtoReflect().Descriptor(), schemas[reflect.TypeOf(m)])
 	}
 }
 
-func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *schema) {
+func checkRepeatedFieldsCounted(t *testing.T, d protoreflect.MessageDescriptor, s *schema) {
 	t.Helper()
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
@@ -158,6 +156,6 @@ func checkShape(t *testing.T, d protoreflect.MessageDescriptor, s *schema) {
 		if s != nil && number < fieldNumberLimit {
 			within = s.nested[number]
 		}
-		checkShape(t, f.Message(), within)
+		checkRepeatedFieldsCounted(t, f.Message(), within)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// groupStore commits whatever waits together, as arbiter and store do: the more
-// come at once the larger the group, and the throughput.
+// groupStore commits all waiting calls together, as the real store does. More
+// concurrent calls give larger groups and higher throughput.
 type groupStore struct {
 	queue chan chan struct{}
 	done  sync.WaitGroup
@@ -38,13 +38,13 @@ func newGroupStore(senders int) *groupStore {
 	return s
 }
 
-// groupRate is how many claims per second 256 callers in a loop get.
-func groupRate(t *testing.T, limited bool) (perSecond float64) {
+// groupCommitThroughput returns the claims per second of 256 closed-loop callers.
+func groupCommitThroughput(t *testing.T, limited bool) (perSecond float64) {
 	t.Helper()
 	const warmUp, measured = 6 * time.Second, 2 * time.Second
 	synctest.Test(t, func(t *testing.T) {
-		l, store := newTest(t, 1024), newGroupStore(2)
-		began := time.Now()
+		l, store := newTestLimiter(t, 1024), newGroupStore(2)
+		start := time.Now()
 		var served atomic.Int64
 		var callers sync.WaitGroup
 		claim := func() {
@@ -60,13 +60,13 @@ func groupRate(t *testing.T, limited bool) (perSecond float64) {
 			store.queue <- done
 			<-done
 			ticket.Done(Answered, 1)
-			if time.Since(began) > warmUp {
+			if time.Since(start) > warmUp {
 				served.Add(1)
 			}
 		}
 		for range 256 {
 			callers.Go(func() {
-				for time.Since(began) < warmUp+measured {
+				for time.Since(start) < warmUp+measured {
 					claim()
 				}
 			})
@@ -75,18 +75,16 @@ func groupRate(t *testing.T, limited bool) (perSecond float64) {
 		close(store.queue)
 		store.done.Wait()
 		perSecond = float64(served.Load()) / measured.Seconds()
-		demandIdle(t, l)
+		assertIdle(t, l)
 	})
 	return perSecond
 }
 
-// TestGroupCommit: a store that gets better the more calls it has at once is
-// not kept from it.
-func TestGroupCommit(t *testing.T) {
+func TestLimiterPreservesGroupCommitThroughput(t *testing.T) {
 	t.Parallel()
-	without, with := groupRate(t, false), groupRate(t, true)
+	without, with := groupCommitThroughput(t, false), groupCommitThroughput(t, true)
 	t.Logf("claims per second: %.0f without a limiter, %.0f with one", without, with)
 	if with < 0.75*without { // how calls fall into groups differs from run to run
-		t.Errorf("the limiter costs throughput: %.0f claims per second instead of %.0f", with, without)
+		t.Errorf("%.0f claims per second with the limiter, want at least 75%% of the %.0f without it", with, without)
 	}
 }

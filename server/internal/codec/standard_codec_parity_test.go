@@ -18,8 +18,9 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// shaped are new messages of all types that have generated code.
-func shaped() []proto.Message {
+// fastPathMessages returns an empty message of each type that the codec handles with
+// generated code instead of reflection.
+func fastPathMessages() []proto.Message {
 	return []proto.Message{
 		&warifuv1.ClaimRequest{}, &warifuv1.ClaimResponse{}, &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimResponse{},
 		&warifuv1.CompleteRequest{}, &warifuv1.CompleteResponse{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.BatchCompleteResponse{},
@@ -27,30 +28,29 @@ func shaped() []proto.Message {
 	}
 }
 
-// sameAsPlain decodes data with the server's codec and the plain one, and fails
-// when they differ in the message or in the error.
-func sameAsPlain(t *testing.T, name string, data []byte, m proto.Message) error {
+// decodeLikeStandard decodes data with the server's codec and with Connect's standard
+// one. It fails the test if the messages or the errors differ.
+func decodeLikeStandard(t *testing.T, name string, data []byte, m proto.Message) error {
 	t.Helper()
 	want, got := m.ProtoReflect().New().Interface(), m.ProtoReflect().New().Interface()
 	src := bytes.Clone(data)
 	wantErr := connectproto.NewBinaryCodec().UnmarshalRead(t.Context(), bytes.NewReader(data), want)
 	err := NewBinary().UnmarshalRead(t.Context(), bytes.NewBuffer(src), got)
-	clear(src) // the transport takes its buffer back
+	clear(src) // the transport reuses its buffer
 	if f := (*fault.Fault)(nil); errors.As(err, &f) {
-		return err // a bound that the plain codec does not have
+		return err // a size limit that the standard codec does not have
 	}
 	if (err == nil) != (wantErr == nil) || err != nil && err.Error() != wantErr.Error() {
-		t.Errorf("%s: error %v, the plain codec says %v", name, err, wantErr)
+		t.Errorf("%s: error = %v, want the standard codec's %v", name, err, wantErr)
 	}
 	if err == nil && !proto.Equal(got, want) {
-		t.Errorf("%s: decoded to %v, by the plain codec to %v", name, got, want)
+		t.Errorf("%s: decoded to %v, want the standard codec's %v", name, got, want)
 	}
 	return err
 }
 
-// TestBytesThatAreNotPlain: what the generated code would let pass, or read in
-// another way, is taken as the plain codec takes it.
-func TestBytesThatAreNotPlain(t *testing.T) {
+// The generated code alone would accept these inputs or decode them differently.
+func TestIrregularEncodingsDecodeAsWithTheStandardCodec(t *testing.T) {
 	t.Parallel()
 	item := func(b ...byte) []byte { return field(1, b, 1) }
 	overflow := append(bytes.Repeat([]byte{0xff}, 9), 0x7f)
@@ -59,15 +59,15 @@ func TestBytesThatAreNotPlain(t *testing.T) {
 		data []byte
 		into proto.Message
 	}{
-		{"nothing", nil, &warifuv1.BatchClaimRequest{}},
+		{"empty input", nil, &warifuv1.BatchClaimRequest{}},
 		{"unknown field", item(0x4a, 1, 'x'), &warifuv1.BatchClaimRequest{}},
 		{"unknown field of two bytes", field(200, []byte("x"), 1), &warifuv1.ClaimRequest{}},
 		{"unknown group", []byte{0x4b, 0x08, 1, 0x4c}, &warifuv1.ClaimRequest{}},
-		{"group that ends as another", []byte{0x4b, 0x08, 1, 0x54}, &warifuv1.ClaimRequest{}},
+		{"group with a mismatched end tag", []byte{0x4b, 0x08, 1, 0x54}, &warifuv1.ClaimRequest{}},
 		{"unknown field of a timestamp", field(5, []byte{0x08, 1, 0x18, 2}, 1), &warifuv1.ClaimRequest{}},
 		{"unknown field of a map entry", field(8, field(4, []byte{0x0a, 1, 'a', 0x1a, 1, 'b'}, 1), 1), &warifuv1.ClaimRequest{}},
-		{"another type", []byte{0x08, 1}, &warifuv1.ClaimRequest{}},
-		{"another type in a map entry", field(8, field(4, []byte{0x08, 1, 'a'}, 1), 1), &warifuv1.ClaimRequest{}},
+		{"wrong wire type", []byte{0x08, 1}, &warifuv1.ClaimRequest{}},
+		{"wrong wire type in a map entry", field(8, field(4, []byte{0x08, 1, 'a'}, 1), 1), &warifuv1.ClaimRequest{}},
 		{"map key longer than its entry", field(8, append(field(4, []byte{0x0a, 3, 'a'}, 1), 0x1a, 2, 'x', 'y'), 1), &warifuv1.ClaimRequest{}},
 		{"tag longer than it has to be", []byte{0x8a, 0x00, 1, 'x'}, &warifuv1.ClaimRequest{}},
 		{"length longer than it has to be", []byte{0x0a, 0x81, 0x00, 'x'}, &warifuv1.ClaimRequest{}},
@@ -75,36 +75,36 @@ func TestBytesThatAreNotPlain(t *testing.T) {
 		{"field zero", []byte{0x02, 0}, &warifuv1.ClaimRequest{}},
 		{"number beyond 64 bits", append([]byte{0x20}, overflow...), &warifuv1.CompleteRequest{}},
 		{"length beyond 64 bits", append([]byte{0x0a}, overflow...), &warifuv1.CompleteRequest{}},
-		{"cut in a tag", []byte{0x8a}, &warifuv1.CompleteRequest{}},
-		{"cut behind a tag", []byte{0x0a}, &warifuv1.CompleteRequest{}},
-		{"cut in a text", []byte{0x0a, 5, 'x'}, &warifuv1.CompleteRequest{}},
+		{"truncated in a tag", []byte{0x8a}, &warifuv1.CompleteRequest{}},
+		{"truncated after a tag", []byte{0x0a}, &warifuv1.CompleteRequest{}},
+		{"truncated in a string", []byte{0x0a, 5, 'x'}, &warifuv1.CompleteRequest{}},
 		{"a claim given twice", append(item(0x0a, 1, 'x'), item(0x0a, 1, 'y', 0x0a, 1, 'z')...), &warifuv1.BatchClaimRequest{}},
 		{"a record in two parts", append(field(8, []byte{0x08, 1}, 1), field(8, []byte{0x1a, 1, 'x'}, 1)...), &warifuv1.ClaimRequest{}},
-		{"both sides of an answer", item(0x0a, 2, 0x08, 1, 0x12, 3, 0x0a, 1, 'x', 0x0a, 2, 0x28, 1), &warifuv1.BatchClaimResponse{}},
+		{"both members of a oneof", item(0x0a, 2, 0x08, 1, 0x12, 3, 0x0a, 1, 'x', 0x0a, 2, 0x28, 1), &warifuv1.BatchClaimResponse{}},
 		{"empty bytes", field(4, []byte{0x12, 0}, 1), &warifuv1.ClaimRequest{}},
 		{"two digests and none", append(item(append(field(4, []byte{0x0a, 1, 'x'}, 1), field(4, []byte{0x0a, 1, 'y'}, 1)...)...), item()...), &warifuv1.BatchClaimRequest{}},
 		{"a packed list", field(3, []byte{1, 2}, 1), &warifuv1.ListClaimsRequest{}},
 	}
 	for _, row := range rows {
-		_ = sameAsPlain(t, row.name, row.data, row.into) // compared there
+		_ = decodeLikeStandard(t, row.name, row.data, row.into) // the helper compares the errors
 	}
 }
 
-// mark is a text that stands in for one that is not UTF-8 until it is encoded.
-const mark = "%%%04d%%"
+// placeholder formats a unique string, which a test overwrites with invalid UTF-8 after encoding.
+const placeholder = "%%%04d%%"
 
-// fill sets every field of m, texts to marks that are counted in texts. Of a
-// list it makes one element for each side of a oneof.
-func fill(m protoreflect.Message, side int, texts *int) {
+// setAllFields sets every field of m. Strings get numbered placeholders, counted in
+// stringCount. A list gets one element for each member of a oneof.
+func setAllFields(m protoreflect.Message, oneofIndex int, stringCount *int) {
 	value := func(f protoreflect.FieldDescriptor, empty func() protoreflect.Value) protoreflect.Value {
 		switch f.Kind() {
 		case protoreflect.MessageKind:
 			v := empty()
-			fill(v.Message(), side, texts)
+			setAllFields(v.Message(), oneofIndex, stringCount)
 			return v
 		case protoreflect.StringKind:
-			*texts++
-			return protoreflect.ValueOfString(fmt.Sprintf(mark, *texts))
+			*stringCount++
+			return protoreflect.ValueOfString(fmt.Sprintf(placeholder, *stringCount))
 		case protoreflect.BytesKind:
 			return protoreflect.ValueOfBytes([]byte{1})
 		case protoreflect.EnumKind:
@@ -121,70 +121,67 @@ func fill(m protoreflect.Message, side int, texts *int) {
 	}
 	for i := range m.Descriptor().Fields().Len() {
 		f := m.Descriptor().Fields().Get(i)
-		switch of := f.ContainingOneof(); {
+		switch oneof := f.ContainingOneof(); {
 		case f.IsMap():
 			entries := m.Mutable(f).Map()
 			entries.Set(value(f.MapKey(), nil).MapKey(), value(f.MapValue(), entries.NewValue))
 		case f.IsList():
-			for side = range 2 {
+			for oneofIndex = range 2 {
 				list := m.Mutable(f).List()
 				list.Append(value(f, list.NewElement))
 			}
-		case of == nil || of.IsSynthetic() || of.Fields().Get(side) == f:
+		case oneof == nil || oneof.IsSynthetic() || oneof.Fields().Get(oneofIndex) == f:
 			m.Set(f, value(f, func() protoreflect.Value { return m.NewField(f) }))
 		}
 	}
 }
 
-// TestTextsAreUTF8: a message in which any one text is not UTF-8 is neither
-// decoded nor encoded, and the error is the plain codec's.
-func TestTextsAreUTF8(t *testing.T) {
+func TestInvalidUTF8InAnyStringFieldFailsDecoding(t *testing.T) {
 	t.Parallel()
-	for _, m := range shaped() {
-		name, texts := string(m.ProtoReflect().Descriptor().Name()), 0
-		fill(m.ProtoReflect(), 0, &texts)
+	for _, m := range fastPathMessages() {
+		name, stringCount := string(m.ProtoReflect().Descriptor().Name()), 0
+		setAllFields(m.ProtoReflect(), 0, &stringCount)
 		data, err := proto.Marshal(m)
-		if err != nil || texts < 2 {
-			t.Fatalf("%s: %d texts, %v", name, texts, err)
+		if err != nil || stringCount < 2 {
+			t.Fatalf("%s: %d string fields (error %v), want at least 2", name, stringCount, err)
 		}
-		if err := sameAsPlain(t, name, data, m); err != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
-			t.Errorf("%s with all fields does not go the short way: %v", name, err)
+		if err := decodeLikeStandard(t, name, data, m); err != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
+			t.Errorf("a valid %s with all fields set does not take the fast path (error %v)", name, err)
 		}
-		for n := range texts {
-			text := fmt.Sprintf(mark, n+1)
+		for n := range stringCount {
+			text := fmt.Sprintf(placeholder, n+1)
 			broken := bytes.Replace(data, []byte(text), []byte(strings.Repeat("\xff", len(text))), 1)
 			if bytes.Equal(broken, data) {
-				t.Fatalf("%s: text %d is not there", name, n)
+				t.Fatalf("%s: placeholder %d is not in the encoded message", name, n)
 			}
-			if err := sameAsPlain(t, name, broken, m); err == nil || !strings.Contains(err.Error(), "invalid UTF-8") {
-				t.Errorf("%s: text %d may be anything: %v", name, n, err)
+			if err := decodeLikeStandard(t, name, broken, m); err == nil || !strings.Contains(err.Error(), "invalid UTF-8") {
+				t.Errorf("%s: invalid string %d: error = %v, want invalid UTF-8", name, n, err)
 			}
 			if !schemas[reflect.TypeOf(m)].scan(broken).irregular {
-				t.Errorf("%s: text %d goes the short way", name, n)
+				t.Errorf("%s: invalid string %d takes the fast path, want the fallback", name, n)
 			}
 		}
 	}
 }
 
-// TestEncode: what is encoded is what was given, wherever it is written to, and
-// what the plain codec refuses is refused in its words.
-func TestEncode(t *testing.T) {
+// Encoding works with any writer. Invalid UTF-8 fails with the standard codec's error.
+func TestEncodingRoundTripsAndFailsLikeTheStandardCodec(t *testing.T) {
 	t.Parallel()
-	ours, plain := NewBinary(), connectproto.NewBinaryCodec()
-	for _, m := range append(shaped(), &warifuv1.LookupResponse{}) {
-		texts := 0
+	ours, standard := NewBinary(), connectproto.NewBinaryCodec()
+	for _, m := range append(fastPathMessages(), &warifuv1.LookupResponse{}) {
+		stringCount := 0
 		for _, m := range []proto.Message{proto.Clone(m), m} { // empty, and full
 			var buffer, written bytes.Buffer
 			if err := errors.Join(ours.MarshalWrite(t.Context(), &buffer, m), ours.MarshalWrite(t.Context(), struct{ io.Writer }{&written}, m)); err != nil {
 				t.Error(err)
 			}
 			for _, data := range [][]byte{buffer.Bytes(), written.Bytes()} {
-				again := m.ProtoReflect().New().Interface()
-				if err := proto.Unmarshal(data, again); err != nil || !proto.Equal(again, m) {
-					t.Errorf("%v became %v: %v", m, again, err)
+				decoded := m.ProtoReflect().New().Interface()
+				if err := proto.Unmarshal(data, decoded); err != nil || !proto.Equal(decoded, m) {
+					t.Errorf("%v round-tripped to %v (error %v)", m, decoded, err)
 				}
 			}
-			fill(m.ProtoReflect(), 0, &texts)
+			setAllFields(m.ProtoReflect(), 0, &stringCount)
 		}
 	}
 	for _, m := range []proto.Message{
@@ -193,39 +190,37 @@ func TestEncode(t *testing.T) {
 	} {
 		var buffer bytes.Buffer
 		buffer.WriteString("before")
-		err, want := ours.MarshalWrite(t.Context(), &buffer, m), plain.MarshalWrite(t.Context(), io.Discard, m)
+		err, want := ours.MarshalWrite(t.Context(), &buffer, m), standard.MarshalWrite(t.Context(), io.Discard, m)
 		if err == nil || want == nil || err.Error() != want.Error() || buffer.String() != "before" {
-			t.Errorf("%v, want %v; written: %q", err, want, buffer.String())
+			t.Errorf("error = %v, want %v; buffer = %q, want it unchanged", err, want, buffer.String())
 		}
 	}
 	if err := ours.MarshalWrite(t.Context(), &bytes.Buffer{}, "no message"); !errors.Is(err, connectproto.ErrNotProtoMessage) {
-		t.Error(err)
+		t.Errorf("encoding a string: error = %v, want ErrNotProtoMessage", err)
 	}
 	if err := ours.UnmarshalRead(t.Context(), &bytes.Buffer{}, new(int)); !errors.Is(err, connectproto.ErrNotProtoMessage) {
-		t.Error(err)
+		t.Errorf("decoding into an int: error = %v, want ErrNotProtoMessage", err)
 	}
 }
 
-// TestDecodeReplaces: a message that is decoded into keeps nothing of before.
-func TestDecodeReplaces(t *testing.T) {
+func TestDecodingResetsTheTargetMessage(t *testing.T) {
 	t.Parallel()
-	for _, m := range shaped() {
-		texts := 0
-		fill(m.ProtoReflect(), 0, &texts)
+	for _, m := range fastPathMessages() {
+		stringCount := 0
+		setAllFields(m.ProtoReflect(), 0, &stringCount)
 		if err := NewBinary().UnmarshalRead(t.Context(), &bytes.Buffer{}, m); err != nil || proto.Size(m) != 0 {
-			t.Errorf("%v is left: %v", m, err)
+			t.Errorf("decoding empty input left %v (error %v), want an empty message", m, err)
 		}
 	}
 }
 
-// FuzzBinaryCodec: arbitrary bytes are the same message or the same error as by
-// the plain codec. What has nothing strange is encoded to the same again; the
-// generated code would leave out unknown fields of timestamps and durations,
-// which no message has that this program made.
+// Arbitrary bytes must give the same message or error as with the standard codec.
+// Regular input must also survive a round trip. Irregular input need not: the generated
+// code drops unknown fields of timestamps and durations, which the server never creates.
 func FuzzBinaryCodec(f *testing.F) {
-	for i, m := range shaped() {
-		texts := 0
-		fill(m.ProtoReflect(), 0, &texts)
+	for i, m := range fastPathMessages() {
+		stringCount := 0
+		setAllFields(m.ProtoReflect(), 0, &stringCount)
 		data, err := proto.Marshal(m)
 		if err != nil {
 			f.Fatal(err)
@@ -236,20 +231,20 @@ func FuzzBinaryCodec(f *testing.F) {
 	}
 	codec := NewBinary()
 	f.Fuzz(func(t *testing.T, data []byte, kind uint8) {
-		m := shaped()[int(kind)%len(shaped())]
-		if sameAsPlain(t, string(m.ProtoReflect().Descriptor().Name()), data, m) != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
+		m := fastPathMessages()[int(kind)%len(fastPathMessages())]
+		if decodeLikeStandard(t, string(m.ProtoReflect().Descriptor().Name()), data, m) != nil || schemas[reflect.TypeOf(m)].scan(data).irregular {
 			return
 		}
 		var buffer bytes.Buffer
-		again := m.ProtoReflect().New().Interface()
+		decoded := m.ProtoReflect().New().Interface()
 		if err := codec.UnmarshalRead(t.Context(), bytes.NewBuffer(data), m); err != nil {
 			t.Fatal(err)
 		}
 		if err := codec.MarshalWrite(t.Context(), &buffer, m); err != nil {
 			t.Fatal(err)
 		}
-		if err := proto.Unmarshal(buffer.Bytes(), again); err != nil || !proto.Equal(again, m) {
-			t.Fatalf("%v became %v: %v", m, again, err)
+		if err := proto.Unmarshal(buffer.Bytes(), decoded); err != nil || !proto.Equal(decoded, m) {
+			t.Fatalf("%v round-tripped to %v (error %v)", m, decoded, err)
 		}
 	})
 }

@@ -14,25 +14,26 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// world is an installation in virtual time: it is made inside a bubble.
-type world struct {
+// cluster is a store and a registry that several servers share. Its tenants are
+// numbered from 1. Create it inside a synctest bubble.
+type cluster struct {
 	*storagetest.RegistryModel
 	t       *testing.T
 	records *storagetest.Model
 	mu      struct {
 		sync.Mutex
-		tenants []Tenant
-		tallied []claim.TenantID // in order of audit steps
-		rows    int              // records that audit steps have read
-		applied int              // changes, whatever became of them
-		tally   func(claim.TenantID) error
-		apply   func(registry.Change) (before, after error)
+		tenants           []Tenant
+		auditedTenants    []claim.TenantID // the tenant of each audit step, in order
+		recordsAudited    int              // records that audit steps have read
+		registryWrites    int              // attempted registry writes
+		auditStepHook     func(claim.TenantID) error
+		registryWriteHook func(registry.Change) (before, after error)
 	}
 }
 
-func newWorld(t *testing.T, tenants int) *world {
+func newCluster(t *testing.T, tenants int) *cluster {
 	t.Helper()
-	w := &world{t: t, RegistryModel: storagetest.NewRegistryModel(time.Now), records: storagetest.NewModel(time.Now, claim.SweepGrace)}
+	w := &cluster{t: t, RegistryModel: storagetest.NewRegistryModel(time.Now), records: storagetest.NewModel(time.Now, claim.SweepGrace)}
 	change := registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{{Actor: "test", Action: "begin"}}}
 	for i := range tenants {
 		id := claim.TenantID(i + 1)
@@ -45,25 +46,25 @@ func newWorld(t *testing.T, tenants int) *world {
 	return w
 }
 
-func (w *world) tenants() []Tenant {
+func (w *cluster) tenants() []Tenant {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.mu.tenants)
 }
 
-func (w *world) set(f func()) {
+func (w *cluster) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func (w *world) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
+func (w *cluster) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if step.Unfinished {
 		return w.records.Tally(ctx, step)
 	}
 	w.mu.Lock()
-	w.mu.tallied = append(w.mu.tallied, step.Tenant)
-	hook := w.mu.tally
+	w.mu.auditedTenants = append(w.mu.auditedTenants, step.Tenant)
+	hook := w.mu.auditStepHook
 	w.mu.Unlock()
 	if hook != nil {
 		if err := hook(step.Tenant); err != nil {
@@ -71,14 +72,14 @@ func (w *world) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 		}
 	}
 	tallied, err := w.records.Tally(ctx, step)
-	w.set(func() { w.mu.rows += len(tallied.Records) })
+	w.withLock(func() { w.mu.recordsAudited += len(tallied.Records) })
 	return tallied, err
 }
 
-func (w *world) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+func (w *cluster) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	w.mu.Lock()
-	w.mu.applied++
-	hook := w.mu.apply
+	w.mu.registryWrites++
+	hook := w.mu.registryWriteHook
 	w.mu.Unlock()
 	var before, after error
 	if hook != nil {
@@ -87,20 +88,20 @@ func (w *world) Apply(ctx context.Context, c registry.Change) (registry.Applied,
 	if before != nil {
 		return registry.Applied{}, before
 	}
-	made, err := w.RegistryModel.Apply(ctx, c)
+	applied, err := w.RegistryModel.Apply(ctx, c)
 	if after != nil {
 		return registry.Applied{}, after
 	}
-	return made, err
+	return applied, err
 }
 
-// fill stores n fresh keys of a tenant.
-func (w *world) fill(id claim.TenantID, consumer string, n int) {
+// insertRecords stores n new records of a tenant, bypassing every server's counters.
+func (w *cluster) insertRecords(id claim.TenantID, consumer string, n int) {
 	w.t.Helper()
 	for from := 0; from < n; from += claim.BatchItemsMax {
 		var reqs []claim.Request
 		for i := from; i < min(n, from+claim.BatchItemsMax); i++ {
-			r := request(fmt.Sprint(consumer, i))
+			r := claimRequest(fmt.Sprint(consumer, i))
 			r.Key.Tenant, r.Key.Consumer, r.Lease = id, consumer, time.Hour
 			reqs = append(reqs, r)
 		}
@@ -116,16 +117,16 @@ type replica struct {
 	stop   func()
 }
 
-// replica starts a process of the installation.
-func (w *world) replica(owner string) *replica {
+// startReplica starts the usage scan and the quotas of one server.
+func (w *cluster) startReplica(owner string) *replica {
 	w.t.Helper()
-	return w.start(CensusConfig{Tenants: w.tenants, Owner: owner, Registry: w, Store: w})
+	return w.startWithConfig(CensusConfig{Tenants: w.tenants, Owner: owner, Registry: w, Store: w})
 }
 
-func (w *world) start(cfg CensusConfig) *replica {
+func (w *cluster) startWithConfig(cfg CensusConfig) *replica {
 	w.t.Helper()
-	began := time.Now()
-	q, err := New(Config{Monotonic: func() time.Duration { return time.Since(began) }})
+	start := time.Now()
+	q, err := New(Config{Monotonic: func() time.Duration { return time.Since(start) }})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -147,7 +148,7 @@ func (w *world) start(cfg CensusConfig) *replica {
 	return &replica{Census: c, quotas: q, stop: stop}
 }
 
-func (w *world) findings() []registry.Finding {
+func (w *cluster) findings() []registry.Finding {
 	w.t.Helper()
 	page, err := w.Findings(w.t.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: 100})
 	if err != nil {
@@ -156,7 +157,7 @@ func (w *world) findings() []registry.Finding {
 	return page.Findings
 }
 
-func (w *world) jobs(states ...registry.JobState) map[claim.TenantID]registry.Job {
+func (w *cluster) jobs(states ...registry.JobState) map[claim.TenantID]registry.Job {
 	w.t.Helper()
 	page, err := w.Jobs(w.t.Context(), registry.JobQuery{Scope: registry.Platform(), States: states, Limit: registry.PageMax})
 	if err != nil {
