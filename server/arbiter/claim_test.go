@@ -7,9 +7,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestMatrix takes every row of the contract's state machine through the
-// arbiter.
-func TestMatrix(t *testing.T) {
+// Each row puts a record into one state of the claim state machine. It then checks a claim
+// by another attempt, a claim by the owning attempt, and each transition by the owner.
+// "Lapsed" means that the lease has expired, and "the cap" is the maximum number of attempts.
+func TestEveryRecordStateGivesTheSpecifiedDecisions(t *testing.T) {
 	t.Parallel()
 	const (
 		granted = claim.Granted
@@ -19,224 +20,226 @@ func TestMatrix(t *testing.T) {
 		stale   = claim.Stale
 	)
 	rows := []struct {
-		name                       string
-		reach                      func(r *rig, own claim.Request) claim.Fence
-		policy                     func(*claim.Policy)
-		other, own                 claim.Decision
-		takeover                   claim.Takeover // of other's grant
-		extend, complete, released claim.Status
+		name                      string
+		seed                      func(r *fixture, own claim.Request) claim.Fence
+		policy                    func(*claim.Policy)
+		otherClaim, ownClaim      claim.Decision
+		takeover                  claim.Takeover // reported with the other attempt's grant
+		extend, complete, release claim.Status
 	}{
-		{"absent", absent, nil, granted, granted, claim.NoTakeover, stale, stale, stale},
-		{"forgotten", forgotten, nil, granted, ended, claim.NoTakeover, stale, stale, stale},
-		{"live", live, nil, claim.HeldByOther, granted, 0, ok, ok, ok},
-		{"lapsed", lapsed, nil, granted, granted, claim.LeaseLapsed, stale, ok, ok},
-		{"lapsed at the cap", lapsed, capped, doubt, granted, 0, stale, ok, ok},
-		{"lapsed under HOLD", lapsed, holding, doubt, doubt, 0, stale, ok, ok},
-		{"in doubt", inDoubt, capped, doubt, doubt, 0, stale, ok, ok},
-		{"released", released, nil, granted, ended, claim.AttemptReleased, stale, ok, ok},
-		{"released at the cap", released, capped, granted, ended, claim.AttemptReleased, stale, ok, ok},
-		{"completed", completed, nil, claim.Duplicate, claim.Duplicate, 0, stale, ok, stale},
+		{"absent", seedAbsent, nil, granted, granted, claim.NoTakeover, stale, stale, stale},
+		{"forgotten", seedForgotten, nil, granted, ended, claim.NoTakeover, stale, stale, stale},
+		{"live", seedLive, nil, claim.HeldByOther, granted, 0, ok, ok, ok},
+		{"lapsed", seedLapsed, nil, granted, granted, claim.LeaseLapsed, stale, ok, ok},
+		{"lapsed at the cap", seedLapsed, oneAttemptPolicy, doubt, granted, 0, stale, ok, ok},
+		{"lapsed under HOLD", seedLapsed, holdPolicy, doubt, doubt, 0, stale, ok, ok},
+		{"in doubt", seedInDoubt, oneAttemptPolicy, doubt, doubt, 0, stale, ok, ok},
+		{"released", seedReleased, nil, granted, ended, claim.AttemptReleased, stale, ok, ok},
+		{"released at the cap", seedReleased, oneAttemptPolicy, granted, ended, claim.AttemptReleased, stale, ok, ok},
+		{"completed", seedCompleted, nil, claim.Duplicate, claim.Duplicate, 0, stale, ok, stale},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
+			r := newFixture(t)
 			own := func(event string) claim.Request {
-				req := request(event, 1)
+				req := claimRequest(event, 1)
 				if row.policy != nil {
 					row.policy(&req.Policy)
 				}
 				return req
 			}
-			want := func(what string, got, want any) {
+			check := func(what string, got, want any) {
 				t.Helper()
 				if got != want {
 					t.Errorf("%s: got %v, want %v", what, got, want)
 				}
 			}
-			row.reach(r, own("other"))
-			got := r.claim(request("other", 2))
-			want("claim by another", got.Decision, row.other)
-			want("takeover", got.Takeover, row.takeover)
+			row.seed(r, own("other"))
+			got := r.mustClaim(claimRequest("other", 2))
+			check("claim by another", got.Decision, row.otherClaim)
+			check("takeover", got.Takeover, row.takeover)
 
-			fence := row.reach(r, own("own"))
-			got = r.claim(own("own"))
-			want("own claim", got.Decision, row.own)
-			if row.own == granted && row.name != "absent" {
-				want("fence of own claim", got.Fence, fence)
+			fence := row.seed(r, own("own"))
+			got = r.mustClaim(own("own"))
+			check("own claim", got.Decision, row.ownClaim)
+			if row.ownClaim == granted && row.name != "absent" {
+				check("fence of own claim", got.Fence, fence)
 			}
-			if row.own == claim.Duplicate {
-				want("own attempt", got.OwnAttempt, true)
-				want("result", string(got.Completion.Body), "done")
+			if row.ownClaim == claim.Duplicate {
+				check("own attempt", got.OwnAttempt, true)
+				check("result", string(got.Completion.Body), "done")
 			}
 			for kind, status := range map[claim.TransitionKind]claim.Status{
-				claim.Extend: row.extend, claim.Complete: row.complete, claim.Release: row.released,
+				claim.Extend: row.extend, claim.Complete: row.complete, claim.Release: row.release,
 			} {
 				event := string(rune('0' + kind))
-				reply := r.transition(kind, own(event), row.reach(r, own(event)))
-				want("transition "+event, reply.Status, status)
-				want("lost", reply.Lost, row.name == "absent" && kind == claim.Complete)
+				reply := r.mustTransition(kind, own(event), row.seed(r, own(event)))
+				check("transition "+event, reply.Status, status)
+				check("lost", reply.Lost, row.name == "absent" && kind == claim.Complete)
 			}
 		})
 	}
 }
 
-func capped(p *claim.Policy)  { p.AttemptsMax = 1 }
-func holding(p *claim.Policy) { p.Hold = true }
+func oneAttemptPolicy(p *claim.Policy) { p.AttemptsMax = 1 }
+func holdPolicy(p *claim.Policy)       { p.Hold = true }
 
-func absent(*rig, claim.Request) claim.Fence { return 1 }
+// The seed functions put the request's event into a state and return the owner's fencing token.
 
-func live(r *rig, own claim.Request) claim.Fence { return r.granted(own).Fence }
+func seedAbsent(*fixture, claim.Request) claim.Fence { return 1 }
 
-func lapsed(r *rig, own claim.Request) claim.Fence {
-	fence := r.granted(own).Fence
-	r.clock.Advance(own.Lease) // half open: at exactly its end the lease is over
+func seedLive(r *fixture, own claim.Request) claim.Fence { return r.mustGrant(own).Fence }
+
+func seedLapsed(r *fixture, own claim.Request) claim.Fence {
+	fence := r.mustGrant(own).Fence
+	r.clock.Advance(own.Lease) // the lease is over at exactly its end time
 	return fence
 }
 
-func inDoubt(r *rig, own claim.Request) claim.Fence {
-	fence := lapsed(r, own)
-	r.claim(request(own.Key.EventID, 99)) // meets the cap, and writes so
-	if state := r.record(own.Key).State; state != claim.InDoubt {
-		r.t.Errorf("in doubt is not written: %v", state)
+func seedInDoubt(r *fixture, own claim.Request) claim.Fence {
+	fence := seedLapsed(r, own)
+	r.mustClaim(claimRequest(own.Key.EventID, 99)) // hits the attempt cap, which stores IN_DOUBT
+	if state := r.storedRecord(own.Key).State; state != claim.InDoubt {
+		r.t.Errorf("stored state = %v, want IN_DOUBT", state)
 	}
 	return fence
 }
 
-func released(r *rig, own claim.Request) claim.Fence {
-	fence := live(r, own)
-	r.transition(claim.Release, own, fence)
+func seedReleased(r *fixture, own claim.Request) claim.Fence {
+	fence := seedLive(r, own)
+	r.mustTransition(claim.Release, own, fence)
 	return fence
 }
 
-func completed(r *rig, own claim.Request) claim.Fence {
-	fence := live(r, own)
-	r.transition(claim.Complete, own, fence)
+func seedCompleted(r *fixture, own claim.Request) claim.Fence {
+	fence := seedLive(r, own)
+	r.mustTransition(claim.Complete, own, fence)
 	return fence
 }
 
-func forgotten(r *rig, own claim.Request) claim.Fence {
-	fence := completed(r, own)
-	rec := r.record(own.Key)
+func seedForgotten(r *fixture, own claim.Request) claim.Fence {
+	fence := seedCompleted(r, own)
+	rec := r.storedRecord(own.Key)
 	forget := claim.NewSwap(claim.Forget, &rec, nil)
 	if found, err := r.store.Store.Replace(r.t.Context(), []claim.Swap{forget}); err != nil || !found[0].Applied {
-		r.t.Fatal(found, err)
+		r.t.Fatalf("forget = %+v, %v, want it applied", found, err)
 	}
 	return fence
 }
 
-func TestRefusals(t *testing.T) {
+func TestChangedContentOldEventsAndChangedResultsAreRefused(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	digests := func(req claim.Request, value string) claim.Request {
+	r := newFixture(t)
+	withDigest := func(req claim.Request, value string) claim.Request {
 		req.Digests = []claim.Digest{{Scheme: "raw-sha256", Value: []byte(value)}}
 		return req
 	}
-	own := digests(request("order", 1), "three")
-	completed(r, own)
-	if got := r.claim(digests(request("order", 2), "four")); got.Decision != claim.Mismatch || got.Completion != nil {
-		t.Errorf("another content: %+v", got)
+	own := withDigest(claimRequest("order", 1), "three")
+	seedCompleted(r, own)
+	if got := r.mustClaim(withDigest(claimRequest("order", 2), "four")); got.Decision != claim.Mismatch || got.Completion != nil {
+		t.Errorf("different content: got %+v, want MISMATCH without the result", got)
 	}
-	if got := r.claim(digests(request("order", 2), "three")); got.Decision != claim.Duplicate {
-		t.Errorf("the same content: %v", got.Decision)
+	if got := r.mustClaim(withDigest(claimRequest("order", 2), "three")); got.Decision != claim.Duplicate {
+		t.Errorf("the same content: got %v, want DUPLICATE", got.Decision)
 	}
 
-	old := request("old", 1)
+	old := claimRequest("old", 1)
 	old.InsertBefore = claim.FromTime(r.clock.Now())
-	if got := r.claim(old); got.Decision != claim.TooOld {
-		t.Errorf("at the horizon: %v", got.Decision)
+	if got := r.mustClaim(old); got.Decision != claim.TooOld {
+		t.Errorf("at InsertBefore: got %v, want TOO_OLD", got.Decision)
 	}
 	old.InsertBefore++
-	if got := r.claim(old); got.Decision != claim.Granted {
-		t.Errorf("after the horizon: %v", got.Decision)
+	if got := r.mustClaim(old); got.Decision != claim.Granted {
+		t.Errorf("just before InsertBefore: got %v, want GRANTED", got.Decision)
 	}
 
-	other := completed(r, request("conflict", 1))
-	again := transition(claim.Complete, request("conflict", 1), other)
-	again.Completion = result("something else")
+	fence := seedCompleted(r, claimRequest("conflict", 1))
+	again := newTransition(claim.Complete, claimRequest("conflict", 1), fence)
+	again.Completion = completion("something else")
 	if got := r.Transition(t.Context(), []claim.Transition{again}); got[0].Status != claim.ResultConflict {
-		t.Errorf("another result: %+v", got[0])
+		t.Errorf("completing with a different result: got %+v, want a result conflict", got[0])
 	}
 }
 
-func TestRecord(t *testing.T) {
+// A one-shot claim carries its completion in Record, so one write grants and completes it.
+func TestOneShotClaimStoresItsResultWithTheGrant(t *testing.T) {
 	t.Parallel()
-	r := setup(t)
-	shot := request("shot", 1)
-	shot.Record = result("done")
-	first := r.granted(shot)
-	if again := r.granted(shot); !first.Recorded || !again.Recorded || again.Fence != first.Fence {
-		t.Errorf("first %+v, resent %+v", first, again)
+	r := newFixture(t)
+	oneShot := claimRequest("shot", 1)
+	oneShot.Record = completion("done")
+	first := r.mustGrant(oneShot)
+	if again := r.mustGrant(oneShot); !first.Recorded || !again.Recorded || again.Fence != first.Fence {
+		t.Errorf("first = %+v, resent = %+v; want both recorded with the same fence", first, again)
 	}
-	if got := r.claim(request("shot", 2)); got.Decision != claim.Duplicate || string(got.Completion.Body) != "done" {
-		t.Errorf("another attempt: %+v", got)
+	if got := r.mustClaim(claimRequest("shot", 2)); got.Decision != claim.Duplicate || string(got.Completion.Body) != "done" {
+		t.Errorf("another attempt got %+v, want DUPLICATE with the result", got)
 	}
-	// On its own live grant: RecordOwn.
-	own := request("late shot", 1)
-	fence := r.granted(own).Fence
-	own.Record = result("done")
-	if got := r.granted(own); !got.Recorded || got.Fence != fence {
-		t.Errorf("recorded on the own grant: %+v", got)
+	// A one-shot claim also completes its own attempt's live grant.
+	own := claimRequest("late shot", 1)
+	fence := r.mustGrant(own).Fence
+	own.Record = completion("done")
+	if got := r.mustGrant(own); !got.Recorded || got.Fence != fence {
+		t.Errorf("one-shot claim on its own grant = %+v, want it recorded with the same fence", got)
 	}
-	// On a takeover, in the same write.
-	lapsed(r, request("taken over", 1))
-	taken := request("taken over", 2)
-	taken.Record = result("done")
-	if got := r.granted(taken); !got.Recorded || got.Takeover != claim.LeaseLapsed {
-		t.Errorf("recorded with a takeover: %+v", got)
+	// It also takes over an expired lease and completes in the same write.
+	seedLapsed(r, claimRequest("taken over", 1))
+	taken := claimRequest("taken over", 2)
+	taken.Record = completion("done")
+	if got := r.mustGrant(taken); !got.Recorded || got.Takeover != claim.LeaseLapsed {
+		t.Errorf("one-shot takeover = %+v, want it recorded as a takeover of an expired lease", got)
 	}
 }
 
-// TestTrips counts what each operation asks of the store.
-func TestTrips(t *testing.T) {
+func TestEachOperationTakesOneOrTwoStoreRoundTrips(t *testing.T) {
 	t.Parallel()
-	claims := func(n int) func(*rig, claim.Request) {
-		return func(r *rig, own claim.Request) { r.claim(request(own.Key.EventID, n)) }
+	claimByAttempt := func(n int) func(*fixture, claim.Request) {
+		return func(r *fixture, own claim.Request) { r.mustClaim(claimRequest(own.Key.EventID, n)) }
 	}
-	transitions := func(kind claim.TransitionKind) func(*rig, claim.Request) {
-		return func(r *rig, own claim.Request) { r.transition(kind, own, r.record(own.Key).Fence) }
+	transitions := func(kind claim.TransitionKind) func(*fixture, claim.Request) {
+		return func(r *fixture, own claim.Request) { r.mustTransition(kind, own, r.storedRecord(own.Key).Fence) }
 	}
-	expired := func(r *rig, own claim.Request) claim.Fence {
-		fence := completed(r, own)
+	expired := func(r *fixture, own claim.Request) claim.Fence {
+		fence := seedCompleted(r, own)
 		r.clock.Advance(own.Policy.Retention + time.Hour)
 		return fence
 	}
-	mismatch := func(r *rig, own claim.Request) {
+	mismatch := func(r *fixture, own claim.Request) {
 		own.Digests = []claim.Digest{{Scheme: "raw-sha256", Value: []byte("x")}}
-		if got := r.claim(own); got.Decision != claim.Mismatch {
-			r.t.Errorf("got %v", got.Decision)
+		if got := r.mustClaim(own); got.Decision != claim.Mismatch {
+			r.t.Errorf("decision = %v, want MISMATCH", got.Decision)
 		}
 	}
 	for _, c := range []struct {
 		name  string
-		reach func(*rig, claim.Request) claim.Fence
-		do    func(*rig, claim.Request)
+		seed  func(*fixture, claim.Request) claim.Fence
+		do    func(*fixture, claim.Request)
 		trips int64
 	}{
-		{"new", absent, claims(1), 1},
-		{"resent", live, claims(1), 1},
-		{"live in progress", live, claims(2), 1},
-		{"duplicate", completed, claims(2), 1},
-		{"mismatch", completed, mismatch, 1},
-		{"complete", live, transitions(claim.Complete), 1},
-		{"extend", live, transitions(claim.Extend), 1},
-		{"release", live, transitions(claim.Release), 1},
-		{"stale", completed, transitions(claim.Release), 1},
-		{"takeover", lapsed, claims(2), 2},
-		{"released", released, claims(2), 2},
-		{"expired, not swept", expired, claims(2), 2},
-		{"forgotten", forgotten, claims(2), 2},
-		{"renewed", lapsed, claims(1), 2},
+		{"new", seedAbsent, claimByAttempt(1), 1},
+		{"resent", seedLive, claimByAttempt(1), 1},
+		{"live in progress", seedLive, claimByAttempt(2), 1},
+		{"duplicate", seedCompleted, claimByAttempt(2), 1},
+		{"mismatch", seedCompleted, mismatch, 1},
+		{"complete", seedLive, transitions(claim.Complete), 1},
+		{"extend", seedLive, transitions(claim.Extend), 1},
+		{"release", seedLive, transitions(claim.Release), 1},
+		{"stale", seedCompleted, transitions(claim.Release), 1},
+		{"takeover", seedLapsed, claimByAttempt(2), 2},
+		{"released", seedReleased, claimByAttempt(2), 2},
+		{"expired, not swept", expired, claimByAttempt(2), 2},
+		{"forgotten", seedForgotten, claimByAttempt(2), 2},
+		{"renewed", seedLapsed, claimByAttempt(1), 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t)
-			own := request("order", 1)
-			c.reach(r, own)
-			before := r.store.trips()
+			r := newFixture(t)
+			own := claimRequest("order", 1)
+			c.seed(r, own)
+			before := r.store.roundTrips()
 			c.do(r, own)
-			if got := r.store.trips() - before; got != c.trips {
-				t.Errorf("%d trips, want %d", got, c.trips)
+			if got := r.store.roundTrips() - before; got != c.trips {
+				t.Errorf("%d store round trips, want %d", got, c.trips)
 			}
 		})
 	}

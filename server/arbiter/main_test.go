@@ -17,26 +17,26 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a running arbiter over the model with a clock that the test sets.
-type rig struct {
+// fixture is a running arbiter over the in-memory model store, with a manual clock.
+type fixture struct {
 	*Arbiter
 	t     *testing.T
 	clock *storagetest.Clock
-	store *hooked
-	stop  func() // ends Run and waits for it; may be called again
+	store *hookedStore
+	stop  func() // cancels Run and waits for it; idempotent
 }
 
-func setup(t *testing.T, edit ...func(*Config)) *rig {
+func newFixture(t *testing.T, edit ...func(*Config)) *fixture {
 	t.Helper()
 	clock := storagetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))
-	r := setupOn(t, clock.Now, edit...)
+	r := newFixtureWithClock(t, clock.Now, edit...)
 	r.clock = clock
 	return r
 }
 
-func setupOn(t *testing.T, now func() time.Time, edit ...func(*Config)) *rig {
+func newFixtureWithClock(t *testing.T, now func() time.Time, edit ...func(*Config)) *fixture {
 	t.Helper()
-	store := &hooked{Store: storagetest.NewModel(now, claim.SweepGrace)}
+	store := &hookedStore{Store: storagetest.NewModel(now, claim.SweepGrace)}
 	cfg := Config{Store: store}
 	for _, e := range edit {
 		e(&cfg)
@@ -49,7 +49,7 @@ func setupOn(t *testing.T, now func() time.Time, edit ...func(*Config)) *rig {
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
 	<-a.Started()
-	r := &rig{Arbiter: a, t: t, store: store}
+	r := &fixture{Arbiter: a, t: t, store: store}
 	r.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-ended; err != nil {
@@ -60,27 +60,26 @@ func setupOn(t *testing.T, now func() time.Time, edit ...func(*Config)) *rig {
 	return r
 }
 
-// hooked is a store that counts, and whose calls a test can hold up or fail.
-type hooked struct {
+// hookedStore counts store calls, and lets a test delay or fail them.
+type hookedStore struct {
 	storage.Store
-	before  atomic.Pointer[func(ctx context.Context, method string) error]
-	after   atomic.Pointer[func(method string, found []storage.Found) error]
-	inserts counter
-	gets    counter
-	moves   counter // transitions
-	swaps   counter
+	before      atomic.Pointer[func(ctx context.Context, method string) error]
+	after       atomic.Pointer[func(method string, found []storage.Found) error]
+	inserts     counter
+	gets        counter
+	transitions counter
+	swaps       counter
 }
 
 type counter struct{ calls, items atomic.Int64 }
 
-// onCall runs f before each call; an error is what the call returns, and
-// nothing is applied.
-func (h *hooked) onCall(f func(ctx context.Context, method string) error) { h.before.Store(&f) }
+// onCall runs f before each store call. If f fails, the call returns that error and applies nothing.
+func (h *hookedStore) onCall(f func(ctx context.Context, method string) error) { h.before.Store(&f) }
 
-// onReturn runs f after each call; an error takes the place of its answer.
-func (h *hooked) onReturn(f func(method string, found []storage.Found) error) { h.after.Store(&f) }
+// onReturn runs f after each store call. If f fails, its error replaces the call's result.
+func (h *hookedStore) onReturn(f func(method string, found []storage.Found) error) { h.after.Store(&f) }
 
-func through[I any](ctx context.Context, h *hooked, method string, c *counter, items []I,
+func callWithHooks[I any](ctx context.Context, h *hookedStore, method string, c *counter, items []I,
 	call func(context.Context, []I) ([]storage.Found, error),
 ) ([]storage.Found, error) {
 	c.calls.Add(1)
@@ -99,25 +98,25 @@ func through[I any](ctx context.Context, h *hooked, method string, c *counter, i
 	return found, err
 }
 
-func (h *hooked) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	return through(ctx, h, "InsertOrGet", &h.inserts, reqs, h.Store.InsertOrGet)
+func (h *hookedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
+	return callWithHooks(ctx, h, "InsertOrGet", &h.inserts, reqs, h.Store.InsertOrGet)
 }
 
-func (h *hooked) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
-	return through(ctx, h, "Get", &h.gets, keys, h.Store.Get)
+func (h *hookedStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	return callWithHooks(ctx, h, "Get", &h.gets, keys, h.Store.Get)
 }
 
-func (h *hooked) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return through(ctx, h, "Transition", &h.moves, ts, h.Store.Transition)
+func (h *hookedStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
+	return callWithHooks(ctx, h, "Transition", &h.transitions, ts, h.Store.Transition)
 }
 
-func (h *hooked) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	return through(ctx, h, "Replace", &h.swaps, swaps, h.Store.Replace)
+func (h *hookedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
+	return callWithHooks(ctx, h, "Replace", &h.swaps, swaps, h.Store.Replace)
 }
 
-// trips is how many calls that a request waits for the store has had.
-func (h *hooked) trips() int64 {
-	return h.inserts.calls.Load() + h.gets.calls.Load() + h.moves.calls.Load() + h.swaps.calls.Load()
+// roundTrips returns the total number of store calls.
+func (h *hookedStore) roundTrips() int64 {
+	return h.inserts.calls.Load() + h.gets.calls.Load() + h.transitions.calls.Load() + h.swaps.calls.Load()
 }
 
 func attempt(n int) claim.AttemptID { return claim.AttemptID{0xA7, byte(n >> 8), byte(n)} }
@@ -126,19 +125,19 @@ func key(event string) claim.Key {
 	return claim.Key{Tenant: 7, Consumer: "inventory", EventID: event}
 }
 
-func request(event string, n int) claim.Request {
+func claimRequest(event string, attemptNumber int) claim.Request {
 	return claim.Request{
-		Key: key(event), Attempt: attempt(n), InsertBefore: claim.Never,
+		Key: key(event), Attempt: attempt(attemptNumber), InsertBefore: claim.Never,
 		Lease: claim.LeaseDefault, Policy: claim.DefaultPolicy(),
 	}
 }
 
-func result(text string) *claim.Completion {
+func completion(text string) *claim.Completion {
 	c := claim.Completion{Outcome: claim.Succeeded, ContentType: "text/plain", Body: []byte(text)}.Summed()
 	return &c
 }
 
-func (r *rig) claim(req claim.Request) Answered {
+func (r *fixture) mustClaim(req claim.Request) Answered {
 	r.t.Helper()
 	got := r.ClaimOne(r.t.Context(), req)
 	if got.Err != nil {
@@ -147,51 +146,51 @@ func (r *rig) claim(req claim.Request) Answered {
 	return got
 }
 
-// granted claims and must get a grant.
-func (r *rig) granted(req claim.Request) Answered {
+// mustGrant claims the event and fails the test unless the claim is granted.
+func (r *fixture) mustGrant(req claim.Request) Answered {
 	r.t.Helper()
-	got := r.claim(req)
+	got := r.mustClaim(req)
 	if got.Decision != claim.Granted {
 		r.t.Fatalf("claim %s: got %v, want GRANTED", req.Key.EventID, got.Decision)
 	}
 	return got
 }
 
-func (r *rig) transition(kind claim.TransitionKind, req claim.Request, fence claim.Fence) Replied {
+func (r *fixture) mustTransition(kind claim.TransitionKind, req claim.Request, fence claim.Fence) Replied {
 	r.t.Helper()
-	got := r.Transition(r.t.Context(), []claim.Transition{transition(kind, req, fence)})
+	got := r.Transition(r.t.Context(), []claim.Transition{newTransition(kind, req, fence)})
 	if got[0].Err != nil {
 		r.t.Fatalf("transition %s: %v", req.Key.EventID, got[0].Err)
 	}
 	return got[0]
 }
 
-func transition(kind claim.TransitionKind, req claim.Request, fence claim.Fence) claim.Transition {
+func newTransition(kind claim.TransitionKind, req claim.Request, fence claim.Fence) claim.Transition {
 	t := claim.Transition{Kind: kind, Key: req.Key, Attempt: req.Attempt, Fence: fence, Lease: time.Minute}
 	if kind == claim.Complete {
-		t.Completion = result("done")
+		t.Completion = completion("done")
 	}
 	return t
 }
 
-// gate holds up every store call until it is opened.
+// gate blocks store calls until the test closes the channel.
 type gate chan struct{}
 
-func (r *rig) gate() gate {
+func (r *fixture) blockStore() gate {
 	g := make(gate)
 	r.store.onCall(func(context.Context, string) error { <-g; return nil })
 	return g
 }
 
-// async claims on a goroutine of its own.
-func (r *rig) async(ctx context.Context, reqs ...claim.Request) <-chan []Answered {
+// claimAsync claims in a new goroutine.
+func (r *fixture) claimAsync(ctx context.Context, reqs ...claim.Request) <-chan []Answered {
 	got := make(chan []Answered, 1)
 	go func() { got <- r.Claim(ctx, reqs) }()
 	return got
 }
 
-// record is what is stored, read past the arbiter.
-func (r *rig) record(k claim.Key) claim.Record {
+// storedRecord reads the store directly, bypassing the arbiter and the hooks.
+func (r *fixture) storedRecord(k claim.Key) claim.Record {
 	r.t.Helper()
 	found, err := r.store.Store.Get(r.t.Context(), []claim.Key{k})
 	if err != nil {
@@ -200,7 +199,7 @@ func (r *rig) record(k claim.Key) claim.Record {
 	return found[0].Record
 }
 
-// decisions is what was decided, in order.
+// decisions lists the decisions in order, each followed by a space.
 func decisions(got []Answered) string {
 	var s string
 	for i := range got {

@@ -11,14 +11,18 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func paced(c *Config) {
+// withPacing gives the arbiter 8 senders and turns on pacing, which holds calls back so that
+// they can share a batch.
+func withPacing(c *Config) {
 	start := time.Now()
 	c.Senders, c.PacingClock = 8, func() time.Duration { return time.Since(start) }
 }
 
-func TestPacingFollowsTheStoreLatency(t *testing.T) {
+// Each row warms up at one store latency, then sends six claims, gap apart. A slower
+// store gets more concurrent batches.
+func TestPacingAdaptsConcurrentBatchesToStoreLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := setup(t, paced)
+		r := newFixture(t, withPacing)
 		for round, c := range []struct {
 			latency, gap time.Duration
 			trips        int64
@@ -30,21 +34,21 @@ func TestPacingFollowsTheStoreLatency(t *testing.T) {
 		} {
 			r.store.onCall(func(context.Context, string) error { time.Sleep(c.latency); return nil })
 			for n := range 20 {
-				r.granted(request(fmt.Sprint("warm", round, n), 1))
+				r.mustGrant(claimRequest(fmt.Sprint("warm", round, n), 1))
 			}
 			synctest.Wait()
-			before := r.store.trips()
+			before := r.store.roundTrips()
 			var calls []<-chan []Answered
 			for n := range 6 {
-				calls = append(calls, r.async(t.Context(), request(fmt.Sprint("burst", round, n), 1)))
+				calls = append(calls, r.claimAsync(t.Context(), claimRequest(fmt.Sprint("burst", round, n), 1)))
 				synctest.Wait()
 				time.Sleep(c.gap)
 			}
 			for _, call := range calls {
 				<-call
 			}
-			if got := r.store.trips() - before; got != c.trips {
-				t.Errorf("latency %v: %d trips, want %d", c.latency, got, c.trips)
+			if got := r.store.roundTrips() - before; got != c.trips {
+				t.Errorf("latency %v: %d round trips, want %d", c.latency, got, c.trips)
 			}
 		}
 	})
@@ -53,21 +57,21 @@ func TestPacingFollowsTheStoreLatency(t *testing.T) {
 func TestStalledBatchDelaysOthersOnce(t *testing.T) {
 	for _, ctx := range []context.Context{context.Background(), storage.AllowInline(context.Background())} {
 		synctest.Test(t, func(t *testing.T) {
-			r := setup(t, paced)
-			lock := r.gate()
-			stalled := r.async(ctx, request("locked", 1))
+			r := newFixture(t, withPacing)
+			lock := r.blockStore()
+			stalled := r.claimAsync(ctx, claimRequest("locked", 1))
 			synctest.Wait()
 			r.store.onCall(func(context.Context, string) error { return nil })
 			start := time.Now()
 			for n := range 5 {
-				r.granted(request(fmt.Sprint(n), 1))
+				r.mustGrant(claimRequest(fmt.Sprint(n), 1))
 			}
 			if waited := time.Since(start); waited != holdMax {
 				t.Errorf("other keys waited %v, want %v", waited, holdMax)
 			}
 			close(lock)
 			if got := <-stalled; got[0].Decision != claim.Granted {
-				t.Errorf("the stalled claim got %+v", got[0])
+				t.Errorf("the stalled claim got %+v, want GRANTED", got[0])
 			}
 		})
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A batch that tenants share waits only briefly for a row lock. A tenant that hits a lock is
+// then quarantined: its calls go to a separate lane that waits for the full timeout.
 const (
 	briefWait = 10 * time.Millisecond
 	fullWait  = 100 * time.Millisecond
@@ -51,38 +53,38 @@ func (s *lockingStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([
 	return out, nil
 }
 
-func setupLocks(t *testing.T, briefErr, fullErr error) (*rig, *lockingStore) {
+func newLockingFixture(t *testing.T, briefErr, fullErr error) (*fixture, *lockingStore) {
 	t.Helper()
-	store, began := &lockingStore{briefErr: briefErr, fullErr: fullErr}, time.Now()
-	return setupOn(t, time.Now, func(c *Config) {
+	store, start := &lockingStore{briefErr: briefErr, fullErr: fullErr}, time.Now()
+	return newFixtureWithClock(t, time.Now, func(c *Config) {
 		store.Store, c.Store = c.Store, store
-		c.PacingClock = func() time.Duration { return time.Since(began) }
+		c.PacingClock = func() time.Duration { return time.Since(start) }
 	}), store
 }
 
 func lockedRequest(n int) claim.Request {
-	req := request(fmt.Sprint("e", n), n)
+	req := claimRequest(fmt.Sprint("e", n), n)
 	req.Key.Consumer = "locked"
 	return req
 }
 
-func neighbourRequest(n int) claim.Request {
-	req := request(fmt.Sprint("e", n), n)
+func otherTenantRequest(n int) claim.Request {
+	req := claimRequest(fmt.Sprint("e", n), n)
 	req.Key.Tenant++
 	return req
 }
 
-func TestLocksThatMoveDelayOtherTenantsOnlyOnce(t *testing.T) {
+func TestRepeatedLocksDelayOtherTenantsOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := setupLocks(t, lockwait.ErrLocked, lockwait.ErrLocked)
-		r.granted(neighbourRequest(0))
+		r, _ := newLockingFixture(t, lockwait.ErrLocked, lockwait.ErrLocked)
+		r.mustGrant(otherTenantRequest(0))
 		for n := 1; n < int(2*quarantineTime/fullWait); n++ {
-			locked := r.async(t.Context(), lockedRequest(n), request("free", 1))
+			locked := r.claimAsync(t.Context(), lockedRequest(n), claimRequest("free", 1))
 			synctest.Wait()
-			began := time.Now()
-			r.granted(neighbourRequest(n))
-			if delay := time.Since(began); delay > briefWait || n > 1 && delay > 0 {
-				t.Fatalf("lock %d delayed another tenant by %v", n, delay)
+			start := time.Now()
+			r.mustGrant(otherTenantRequest(n))
+			if delay := time.Since(start); delay > briefWait || n > 1 && delay > 0 {
+				t.Fatalf("lock %d delayed another tenant by %v, want at most briefWait for the first lock and 0 afterwards", n, delay)
 			}
 			if err := (<-locked)[0].Err; !errors.Is(err, storage.ErrBusy) {
 				t.Fatalf("lock %d: got %v, want ErrBusy", n, err)
@@ -93,18 +95,18 @@ func TestLocksThatMoveDelayOtherTenantsOnlyOnce(t *testing.T) {
 
 func TestALockThatEndsWithinTheFullTimeoutFailsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, store := setupLocks(t, lockwait.ErrLocked, nil)
-		r.granted(neighbourRequest(0))
-		got := r.Claim(t.Context(), []claim.Request{request("free", 1), lockedRequest(2)})
+		r, store := newLockingFixture(t, lockwait.ErrLocked, nil)
+		r.mustGrant(otherTenantRequest(0))
+		got := r.Claim(t.Context(), []claim.Request{claimRequest("free", 1), lockedRequest(2)})
 		if got[0].Decision != claim.Granted || got[1].Decision != claim.Granted {
-			t.Errorf("got %+v", got)
+			t.Errorf("got %+v, want two grants", got)
 		}
 		if items := r.Stats().Claims.Items; items != 4 {
 			t.Errorf("counted %d items, want 3 and a retry", items)
 		}
 		for _, wantShared := range []bool{false, true} {
 			before := store.briefCalls.Load()
-			r.Claim(t.Context(), []claim.Request{request("free", 1), request("other", 1)})
+			r.Claim(t.Context(), []claim.Request{claimRequest("free", 1), claimRequest("other", 1)})
 			if shared := store.briefCalls.Load() > before; shared != wantShared {
 				t.Errorf("the tenant used the main lane: %v, want %v", shared, wantShared)
 			}
@@ -113,27 +115,29 @@ func TestALockThatEndsWithinTheFullTimeoutFailsNothing(t *testing.T) {
 	})
 }
 
-func TestAFailedRetryKeepsWhatTheFirstTryLearned(t *testing.T) {
+// The brief wait hits a lock, and the retry finds the store unavailable. The error must
+// still show that the key exists, or that the first try may have been applied.
+func TestFailedRetryKeepsTheFirstTrysErrorDetails(t *testing.T) {
 	for first, want := range map[error]error{
 		lockwait.ErrLocked: storage.ErrKeySeen,
 		errors.Join(lockwait.ErrLocked, storage.ErrUnknown): storage.ErrUnknown,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, _ := setupLocks(t, first, storage.ErrUnavailable)
-			r.granted(neighbourRequest(0))
-			if err := r.Claim(t.Context(), []claim.Request{lockedRequest(1), request("free", 1)})[0].Err; !errors.Is(err, want) {
+			r, _ := newLockingFixture(t, first, storage.ErrUnavailable)
+			r.mustGrant(otherTenantRequest(0))
+			if err := r.Claim(t.Context(), []claim.Request{lockedRequest(1), claimRequest("free", 1)})[0].Err; !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		})
 	}
 }
 
-func TestASingleTenantAlwaysWaitsInFull(t *testing.T) {
+func TestOnlyTenantAlwaysGetsTheFullLockTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, store := setupLocks(t, lockwait.ErrLocked, nil)
-		r.Claim(t.Context(), []claim.Request{lockedRequest(1), request("free", 1)})
+		r, store := newLockingFixture(t, lockwait.ErrLocked, nil)
+		r.Claim(t.Context(), []claim.Request{lockedRequest(1), claimRequest("free", 1)})
 		if n := store.briefCalls.Load(); n != 0 {
-			t.Errorf("%d brief calls", n)
+			t.Errorf("%d store calls used the brief timeout, want 0", n)
 		}
 	})
 }

@@ -13,15 +13,16 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// In each case, a completion arrives while a batch of claims is in flight.
-func TestCompletionsShareWithSmallClaims(t *testing.T) {
+// In each case, a completion arrives while a batch of claims is in flight. If that batch is a
+// small one of many small calls, the completion waits to share the next batch's transaction.
+func TestCompletionSharesATransactionOnlyWithManySmallClaims(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		calls, items int           // of that batch
-		takes        time.Duration // its duration
-		more         bool          // another claim is queued behind it
-		waits        time.Duration
-		shared       bool
+		calls, items  int // calls in that batch, and items per call
+		batchDuration time.Duration
+		more          bool // whether another claim is queued behind it
+		wantWait      time.Duration
+		wantShared    bool
 	}{
 		"small calls":    {crowdCalls, 1, ms, true, ms, true},
 		"no more claims": {crowdCalls, 1, ms, false, ms, false},
@@ -31,19 +32,19 @@ func TestCompletionsShareWithSmallClaims(t *testing.T) {
 		"large batch":    {sharedItemsMax + 1, 1, ms, true, 0, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := setup(t, paced, func(c *Config) { c.ShareTransactions = true })
-			req, gate := request("first", 1), r.gate()
-			first := r.async(t.Context(), req)
+			r := newFixture(t, withPacing, func(c *Config) { c.ShareTransactions = true })
+			req, gate := claimRequest("first", 1), r.blockStore()
+			first := r.claimAsync(t.Context(), req)
 			synctest.Wait()
 			for call := range c.calls {
 				var reqs []claim.Request
 				for item := range c.items {
-					reqs = append(reqs, request(fmt.Sprint(call, item), 1))
+					reqs = append(reqs, claimRequest(fmt.Sprint(call, item), 1))
 				}
-				r.async(t.Context(), reqs...)
+				r.claimAsync(t.Context(), reqs...)
 			}
 			synctest.Wait()
-			r.store.onCall(func(context.Context, string) error { time.Sleep(c.takes); return nil })
+			r.store.onCall(func(context.Context, string) error { time.Sleep(c.batchDuration); return nil })
 			close(gate)
 			synctest.Wait()
 
@@ -53,7 +54,7 @@ func TestCompletionsShareWithSmallClaims(t *testing.T) {
 				return err
 			})
 			if c.more {
-				more := r.async(t.Context(), request("more", 1))
+				more := r.claimAsync(t.Context(), claimRequest("more", 1))
 				synctest.Wait()
 				defer func() {
 					if err := (<-more)[0].Err; err != nil {
@@ -62,9 +63,9 @@ func TestCompletionsShareWithSmallClaims(t *testing.T) {
 				}()
 			}
 			start := time.Now()
-			got := r.Transition(storage.AllowInline(t.Context()), []claim.Transition{transition(claim.Complete, req, (<-first)[0].Fence)})
-			if waited := time.Since(start); got[0].Err != nil || waited != c.waits || shared.Load() != c.shared {
-				t.Errorf("%s: waited %v, shared %v, error %v", name, waited, shared.Load(), got[0].Err)
+			got := r.Transition(storage.AllowInline(t.Context()), []claim.Transition{newTransition(claim.Complete, req, (<-first)[0].Fence)})
+			if waited := time.Since(start); got[0].Err != nil || waited != c.wantWait || shared.Load() != c.wantShared {
+				t.Errorf("%s: waited %v, shared %v, error %v; want %v, %v, nil", name, waited, shared.Load(), got[0].Err, c.wantWait, c.wantShared)
 			}
 		})
 	}

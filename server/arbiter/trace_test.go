@@ -12,21 +12,21 @@ import (
 
 type batchKey struct{}
 
-// TestTraceSurroundsBatches: whoever traces hears of each batch with its calls,
-// sees the store called within the context that it returns, and hears the end.
-func TestTraceSurroundsBatches(t *testing.T) {
+// The hook gets the callers' contexts. The store call runs in the context that the hook
+// returns, and the arbiter then calls the hook's end function.
+func TestTraceHookWrapsEachBatch(t *testing.T) {
 	t.Parallel()
-	type told struct {
+	type tracedBatch struct {
 		action string
 		calls  []context.Context
 		items  int
 		ended  bool
 	}
 	var mu sync.Mutex
-	var batches []*told
-	r := setup(t, func(c *Config) {
+	var batches []*tracedBatch
+	r := newFixture(t, func(c *Config) {
 		c.Trace = func(ctx context.Context, action string, calls iter.Seq[context.Context], items int) (context.Context, func()) {
-			b := &told{action: action, items: items}
+			b := &tracedBatch{action: action, items: items}
 			for call := range calls {
 				b.calls = append(b.calls, call)
 			}
@@ -40,13 +40,13 @@ func TestTraceSurroundsBatches(t *testing.T) {
 			}
 		}
 	})
-	within := make(chan *told, 8)
+	storeCallBatch := make(chan *tracedBatch, 8)
 	r.store.onCall(func(ctx context.Context, _ string) error {
 		if _, has := ctx.Deadline(); !has {
-			t.Error("a store call without an end")
+			t.Error("the store call's context has no deadline")
 		}
 		b, _ := ctx.Value(batchKey{}).(*told)
-		within <- b
+		storeCallBatch <- b
 		return nil
 	})
 	ctx := context.WithValue(t.Context(), batchKey{}, "caller")
@@ -56,11 +56,11 @@ func TestTraceSurroundsBatches(t *testing.T) {
 		reqs[i].Policy = claim.Policy{Window: time.Hour, Retention: time.Hour, HoldMax: time.Hour}
 	}
 	r.Claim(ctx, reqs)
-	r.stop() // waits for the batch's end, which is beside the answer
-	if len(batches) != 1 || batches[0] != <-within {
-		t.Fatalf("%d batches, and the store was called within another", len(batches))
+	r.stop() // the end function may run after Claim returns
+	if len(batches) != 1 || batches[0] != <-storeCallBatch {
+		t.Fatalf("%d traced batches, want 1 whose context the store call used", len(batches))
 	}
 	if b := batches[0]; b.action != "claim" || b.items != 2 || len(b.calls) != 1 || b.calls[0] != ctx || !b.ended {
-		t.Errorf("told %+v", b)
+		t.Errorf("traced batch = %+v, want an ended claim batch of 2 items with the caller's context", b)
 	}
 }

@@ -14,22 +14,23 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// teams is a console with a provider, whose tenants and keys are registry rows.
-type teams struct {
-	*signedOn
+// ssoFixture is a console with an identity provider, whose tenants and keys are registry rows.
+type ssoFixture struct {
+	*signOnFixture
 	t    *testing.T
 	rows *tenant.Rows
 }
 
-func newTeams(t *testing.T, grants ...Grant) *teams {
+func newSSOFixture(t *testing.T, grants ...Grant) *ssoFixture {
 	t.Helper()
 	rows, err := tenant.NewRows(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &teams{beginSignOn(t), t, rows}
-	s.rig = s.second(t, func(c *Config) {
+	s := &ssoFixture{newSignOnFixture(t), t, rows}
+	s.fixture = s.anotherServer(t, func(c *Config) {
 		c.SignOn.Grants = grants
+		// The API responds "may resolve" if the caller has the resolve scope, and "" otherwise.
 		c.API = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			call := &interceptor.Call{Context: r.Context(), Principal: &tenant.Principal{}, Method: &interceptor.Method{Scope: tenant.ScopeResolve}}
 			if interceptor.Still(s.dir, call, s.now) == nil {
@@ -40,8 +41,8 @@ func newTeams(t *testing.T, grants ...Grant) *teams {
 	return s
 }
 
-// tenant stores a tenant. Each binding is a group followed by its scopes.
-func (s *teams) tenant(id claim.TenantID, name string, state registry.TenantState, bindings ...string) {
+// putTenant stores a tenant. Each binding is a group followed by its scopes.
+func (s *ssoFixture) putTenant(id claim.TenantID, name string, state registry.TenantState, bindings ...string) {
 	row := registry.Tenant{ID: id, Name: name, State: state}
 	for _, b := range bindings {
 		row.GroupBindings = append(row.GroupBindings, registry.GroupBinding{Group: strings.Fields(b)[0], Scopes: strings.Fields(b)[1:]})
@@ -49,13 +50,13 @@ func (s *teams) tenant(id claim.TenantID, name string, state registry.TenantStat
 	s.merge(&registry.Changes{Tenants: []registry.Tenant{row}})
 }
 
-// key stores a key of tenant 1 with the scopes read and resolve.
-func (s *teams) key(k registry.Key) {
+// putKey stores a key of tenant 1 with the scopes read and resolve.
+func (s *ssoFixture) putKey(k registry.Key) {
 	k.Tenant, k.Secret, k.Scopes = 1, registry.Hash{1}, []string{"read", "resolve"}
 	s.merge(&registry.Changes{Keys: []registry.Key{k}})
 }
 
-func (s *teams) merge(c *registry.Changes) {
+func (s *ssoFixture) merge(c *registry.Changes) {
 	s.t.Helper()
 	if errs := s.rows.Merge(c); len(errs) > 0 {
 		s.t.Fatal(errs)
@@ -63,18 +64,19 @@ func (s *teams) merge(c *registry.Changes) {
 	s.dir.Swap(s.rows.Table())
 }
 
-func (s *teams) signOn(groups ...string) string {
+func (s *ssoFixture) signOn(groups ...string) string {
 	s.t.Helper()
-	s.begin(s.t)
+	s.startSignOn(s.t)
 	s.issuer.used, s.issuer.claims["groups"] = false, groups
-	return cookieOf(s.t, s.callback(s.state, s.cookie, s.code))
+	return sessionCookie(s.t, s.callback(s.state, s.cookie, s.code))
 }
 
-// want checks a session's key and memberships. "" means that the session has ended.
-func (s *teams) want(token, want string) {
+// wantAccess checks a session's key and memberships, as in "key tenant[scopes]".
+// "" means that the session has ended.
+func (s *ssoFixture) wantAccess(token, want string) {
 	s.t.Helper()
 	var id identity
-	if err := json.Unmarshal(s.do(http.MethodGet, "/console/session", "", cookie(token)).Body.Bytes(), &id); err != nil {
+	if err := json.Unmarshal(s.do(http.MethodGet, "/console/session", "", withSession(token)).Body.Bytes(), &id); err != nil {
 		s.t.Fatal(err)
 	}
 	got := id.KeyID
@@ -86,106 +88,107 @@ func (s *teams) want(token, want string) {
 	}
 }
 
-func (s *teams) wantCall(token, api, shown, want string) {
+// wantCall calls the API for a tenant. want is the response body, or the status if that is not 200.
+func (s *ssoFixture) wantCall(token, api, tenantName, want string) {
 	s.t.Helper()
-	w := s.do(http.MethodPost, "/console/"+api+"/warifu.v1.S/M", "{}", cookie(token), with("Connect-Protocol-Version", "1"), with(tenantHeader, shown))
+	w := s.do(http.MethodPost, "/console/"+api+"/warifu.v1.S/M", "{}", withSession(token), withHeader("Connect-Protocol-Version", "1"), withHeader(tenantHeader, tenantName))
 	got := w.Body.String()
 	if w.Code != http.StatusOK {
 		got = fmt.Sprint(w.Code)
 	}
 	if got != want {
-		s.t.Errorf("%s for %q: %q, want %q", api, shown, got, want)
+		s.t.Errorf("%s for %q: %q, want %q", api, tenantName, got, want)
 	}
 }
 
 func TestBindingsApplyToOpenSessions(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t)
-	s.tenant(1, "shop", registry.TenantActive, "devs read", "oncall resolve admin:platform", "leads admin:tenant")
-	s.tenant(2, "bank", registry.TenantActive, "oncall resolve", "Devs read")
+	s := newSSOFixture(t)
+	s.putTenant(1, "shop", registry.TenantActive, "devs read", "oncall resolve admin:platform", "leads admin:tenant")
+	s.putTenant(2, "bank", registry.TenantActive, "oncall resolve", "Devs read")
 	token := s.signOn("devs", "oncall", "later")
-	s.want(token, "shop[read resolve]")
+	s.wantAccess(token, "shop[read resolve]")
 	s.wantCall(token, "member-api", "shop", "may resolve")
-	for _, shown := range []string{"bank", "nobody", "", platformTenant} {
-		s.wantCall(token, "member-api", shown, "403")
-		s.wantCall(token, "api", shown, "403")
+	for _, tenantName := range []string{"bank", "nobody", "", platformTenant} {
+		s.wantCall(token, "member-api", tenantName, "403")
+		s.wantCall(token, "api", tenantName, "403")
 	}
 
-	s.tenant(2, "bank", registry.TenantSuspended, "later read")
-	s.want(token, "bank[read] shop[read resolve]")
+	s.putTenant(2, "bank", registry.TenantSuspended, "later read")
+	s.wantAccess(token, "bank[read] shop[read resolve]")
 	s.wantCall(token, "member-api", "bank", "")
-	if s.second(t, func(c *Config) { c.SignOn = nil }).lives(token) {
+	if s.anotherServer(t, func(c *Config) { c.SignOn = nil }).isSignedIn(token) {
 		t.Error("the session outlives single sign-on")
 	}
 	// An earlier release looks the token's key up, and must not find one.
 	if _, ok := secrets(s.dir.Secret).parseToken(token); ok {
-		t.Error("the token passes for an API key's")
+		t.Error("a group member's token parses as an API key's session token")
 	}
 
-	s.tenant(1, "shop", registry.TenantActive, "leads admin:tenant")
+	s.putTenant(1, "shop", registry.TenantActive, "leads admin:tenant")
 	s.wantCall(token, "member-api", "shop", "403")
-	s.tenant(2, "bank", registry.TenantDeleting, "later read")
+	s.putTenant(2, "bank", registry.TenantDeleting, "later read")
 	s.wantCall(token, "member-api", "bank", "401")
 }
 
-func TestSessionFitsWithManyGroups(t *testing.T) {
+func TestUserWithThousandsOfGroupsCanSignOn(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("g", groupMax)
-	s := newTeams(t, Grant{long, "k"})
-	s.tenant(1, "shop", registry.TenantActive, "zz read")
-	s.key(registry.Key{ID: "k"})
+	s := newSSOFixture(t, Grant{long, "k"})
+	s.putTenant(1, "shop", registry.TenantActive, "zz read")
+	s.putKey(registry.Key{ID: "k"})
 	groups := []string{long, "zz"}
 	for i := range 2000 {
 		groups = append(groups, fmt.Sprint("group-", i))
 	}
-	s.want(s.signOn(groups...), "k shop[read resolve]")
+	s.wantAccess(s.signOn(groups...), "k shop[read resolve]")
 }
 
 func TestBindingDoesNotWidenAPrefixKey(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t, Grant{"billing", "k"})
-	s.tenant(1, "shop", registry.TenantActive, "devs read")
-	s.tenant(2, "bank", registry.TenantActive, "devs read")
-	s.key(registry.Key{ID: "k", ConsumerPrefix: "billing/"})
+	s := newSSOFixture(t, Grant{"billing", "k"})
+	s.putTenant(1, "shop", registry.TenantActive, "devs read")
+	s.putTenant(2, "bank", registry.TenantActive, "devs read")
+	s.putKey(registry.Key{ID: "k", ConsumerPrefix: "billing/"})
 	token := s.signOn("billing", "devs")
-	s.want(token, "k bank[read] shop[read]")
+	s.wantAccess(token, "k bank[read] shop[read]")
 	s.wantCall(token, "member-api", "shop", "")
 	s.wantCall(token, "api", "shop", "may resolve")
 	s.wantCall(token, "api", "bank", "403")
 	s.wantCall(s.signOn("billing"), "member-api", "shop", "403")
 
-	s.key(registry.Key{ID: "k"})
-	s.want(token, "k bank[read] shop[read resolve]")
+	s.putKey(registry.Key{ID: "k"})
+	s.wantAccess(token, "k bank[read] shop[read resolve]")
 }
 
-func TestGrantFollowsRotations(t *testing.T) {
+func TestGroupGrantFollowsKeyRotations(t *testing.T) {
 	t.Parallel()
-	s := newTeams(t, Grant{"first", "k0"}, Grant{"second", "k1"})
-	s.tenant(1, "shop", registry.TenantActive)
-	rotation := func(n int, revoked claim.Time) {
-		s.key(registry.Key{ID: fmt.Sprint("k", n), Origin: "k0", Rotations: n, Revoked: revoked})
+	s := newSSOFixture(t, Grant{"first", "k0"}, Grant{"second", "k1"})
+	s.putTenant(1, "shop", registry.TenantActive)
+	putRotatedKey := func(n int, revoked claim.Time) {
+		s.putKey(registry.Key{ID: fmt.Sprint("k", n), Origin: "k0", Rotations: n, Revoked: revoked})
 	}
-	s.key(registry.Key{ID: "k0"})
-	s.key(registry.Key{ID: "unrelated", Origin: "other", Rotations: 9})
-	rotation(1, 0)
+	s.putKey(registry.Key{ID: "k0"})
+	s.putKey(registry.Key{ID: "unrelated", Origin: "other", Rotations: 9})
+	putRotatedKey(1, 0)
 	first, second := s.signOn("first"), s.signOn("second")
-	s.want(first, "k0")
+	s.wantAccess(first, "k0")
 
-	rotation(1, 1)
-	s.want(second, "") // a key does not fall back to the one that it replaced
-	rotation(2, 0)
-	rotation(3, 0)
-	s.key(registry.Key{ID: "k0", Expires: 1})
+	putRotatedKey(1, 1)
+	s.wantAccess(second, "") // a key does not fall back to the one that it replaced
+	putRotatedKey(2, 0)
+	putRotatedKey(3, 0)
+	s.putKey(registry.Key{ID: "k0", Expires: 1})
 	for _, token := range []string{first, s.signOn("second")} {
-		s.want(token, "k3")
+		s.wantAccess(token, "k3")
 		s.wantCall(token, "api", "shop", "may resolve")
 	}
-	s.key(registry.Key{ID: "k0", Head: registry.Head{Deleted: true}})
+	s.putKey(registry.Key{ID: "k0", Head: registry.Head{Deleted: true}})
 	first = s.signOn("first")
-	s.want(first, "k3")
-	rotation(2, 1)
-	rotation(3, 1)
-	s.want(first, "")
+	s.wantAccess(first, "k3")
+	putRotatedKey(2, 1)
+	putRotatedKey(3, 1)
+	s.wantAccess(first, "")
 }
 
 func TestDeepLinkStaysInTheConsole(t *testing.T) {
@@ -196,13 +199,13 @@ func TestDeepLinkStaysInTheConsole(t *testing.T) {
 		long: long, long + strings.Repeat("2", 100): "claims", "claims?a=\r\n#b": "claims?a=%0D%0A%23b",
 		"//other.example": "", "/\\other.example": "", "https://other.example": "", "../../docs": "", "%2e%2e/docs": "", "oidc/start": "",
 	} {
-		s := beginSignOn(t)
-		s.begin(t, func(q *http.Request) { q.URL.RawQuery = url.Values{"next": {next}}.Encode() })
+		s := newSignOnFixture(t)
+		s.startSignOn(t, func(q *http.Request) { q.URL.RawQuery = url.Values{"next": {next}}.Encode() })
 		if size := len(stateCookie + s.cookie); size > 4096 {
-			t.Errorf("the cookie has %d bytes", size)
+			t.Errorf("the cookie has %d bytes, want at most 4096", size)
 		}
 		if got := s.callback(s.state, s.cookie, s.code).Header().Get("Location"); got != Path+want {
-			t.Errorf("%.50q leads to %.50q", next, got)
+			t.Errorf("next=%.50q redirects to %.50q, want %.50q", next, got, Path+want)
 		}
 	}
 }

@@ -40,7 +40,9 @@ type emulatedUser struct {
 	disabled                     bool
 }
 
-func askedOfflineAccess(q url.Values) bool { return strings.Contains(q.Get("scope"), "offline_access") }
+func requestsOfflineAccess(q url.Values) bool {
+	return strings.Contains(q.Get("scope"), "offline_access")
+}
 
 func noClaims(*emulatedUser, []string) claims { return claims{} }
 
@@ -48,7 +50,7 @@ func noClaims(*emulatedUser, []string) claims { return claims{} }
 func entraSpec() providerSpec {
 	return providerSpec{
 		authorizePath: "/72f988bf/oauth2/v2.0/authorize", listed: []string{"openid", "profile", "email", "offline_access"},
-		errorPage: true, offline: askedOfflineAccess, userInfo: noClaims,
+		errorPage: true, offline: requestsOfflineAccess, userInfo: noClaims,
 		idToken: func(u *emulatedUser, _ []string) claims {
 			c := claims{"email": u.email, "preferred_username": u.email, "name": "Ann Lee"}
 			switch {
@@ -82,7 +84,7 @@ func googleSpec() providerSpec {
 func oktaSpec() providerSpec {
 	return providerSpec{
 		authorizePath: "/oauth2/v1/authorize", listed: []string{"openid", "email", "profile", "address", "phone", "offline_access", "groups"},
-		offline: askedOfflineAccess,
+		offline: requestsOfflineAccess,
 		idToken: func(u *emulatedUser, _ []string) claims {
 			return claims{"email": u.email, "preferred_username": u.email, "name": "Ann Lee"}
 		},
@@ -99,7 +101,7 @@ func oktaSpec() providerSpec {
 // emulator is a provider with one user. It accepts each refresh token once, and ends the user's
 // access if one is used twice.
 type emulator struct {
-	*teams
+	*ssoFixture
 	spec providerSpec
 	url  string
 
@@ -114,18 +116,18 @@ type emulator struct {
 	onRefresh func()
 }
 
-// emulate returns a console whose tenant "shop" is bound to the group "devs".
-func emulate(t *testing.T, spec providerSpec, grants ...Grant) *emulator {
+// newEmulator returns a console and its provider. The tenant "shop" is bound to the group "devs".
+func newEmulator(t *testing.T, spec providerSpec, grants ...Grant) *emulator {
 	t.Helper()
 	e := &emulator{
-		teams: newTeams(t, grants...), spec: spec, failing: map[string]int{},
+		ssoFixture: newSSOFixture(t, grants...), spec: spec, failing: map[string]int{},
 		user: emulatedUser{subject: "AAAAsubject", email: "ann@example.com", groups: []string{"devs"}},
 	}
 	server := httptest.NewServer(e)
 	t.Cleanup(server.Close)
 	e.url = server.URL
-	e.rig = e.second(t, func(c *Config) { c.SignOn.Issuer = server.URL })
-	e.tenant(1, "shop", registry.TenantActive, "devs read")
+	e.fixture = e.anotherServer(t, func(c *Config) { c.SignOn.Issuer = server.URL })
+	e.putTenant(1, "shop", registry.TenantActive, "devs read")
 	return e
 }
 
@@ -200,8 +202,8 @@ func (e *emulator) describe(source func(*emulatedUser, []string) claims) claims 
 	return c
 }
 
-// visit follows a sign-on from its start, as a browser would, and returns the console's last response.
-func (e *emulator) visit(query string, opts ...asked) *httptest.ResponseRecorder {
+// followSignOn follows a sign-on from its start, as a browser would, and returns the console's last response.
+func (e *emulator) followSignOn(query string, opts ...requestOption) *httptest.ResponseRecorder {
 	e.t.Helper()
 	w := e.do(http.MethodGet, "/console/oidc/start"+query, "", opts...)
 	for redirects := 0; strings.HasPrefix(w.Header().Get("Location"), e.url); redirects++ {
@@ -237,19 +239,19 @@ func (e *emulator) unknownScope() string {
 
 func (e *emulator) newSession() string {
 	e.t.Helper()
-	w := e.visit("")
+	w := e.followSignOn("")
 	if w.Code != http.StatusFound {
 		e.t.Fatalf("sign-on: %d %s, want a redirect to the console", w.Code, w.Body)
 	}
-	return cookieOf(e.t, w)
+	return sessionCookie(e.t, w)
 }
 
-// work makes a call each minute, as an active user, and returns the first outcome that is not "200".
-func (e *emulator) work(token string, d time.Duration) (outcome string, after time.Duration) {
+// stayActive makes a call each minute for d, and returns the first outcome that is not "200".
+func (e *emulator) stayActive(token string, d time.Duration) (outcome string, after time.Duration) {
 	for after < d {
 		e.now = e.now.Add(time.Minute)
 		after += time.Minute
-		if outcome := e.outcome(e.rig, token); outcome != "200" {
+		if outcome := e.outcome(e.fixture, token); outcome != "200" {
 			return outcome, after
 		}
 	}
@@ -257,23 +259,25 @@ func (e *emulator) work(token string, d time.Duration) (outcome string, after ti
 }
 
 // outcome returns the status of an active user's request, or "confirm" if it asks for the browser.
-func (e *emulator) outcome(server *rig, token string) string {
-	w := server.do(http.MethodGet, "/console/session", "", cookie(token), there)
+func (e *emulator) outcome(server *fixture, token string) string {
+	w := server.do(http.MethodGet, "/console/session", "", withSession(token), asActiveUser)
 	if w.Header().Get(confirmHeader) != "" {
 		return "confirm"
 	}
 	return fmt.Sprint(w.Code)
 }
 
-func (e *emulator) wantWork(token string, d time.Duration, want string, wantAfter time.Duration) {
+// wantOutcomeWithin acts as an active user for d. The first outcome other than "200" must be
+// want and come after wantAfter. A wantAfter of 0 means the whole of d.
+func (e *emulator) wantOutcomeWithin(token string, d time.Duration, want string, wantAfter time.Duration) {
 	e.t.Helper()
-	if got, after := e.work(token, d); got != want || after != cmp.Or(wantAfter, d) {
+	if got, after := e.stayActive(token, d); got != want || after != cmp.Or(wantAfter, d) {
 		e.t.Fatalf("outcome %s after %v, want %s after %v", got, after, want, cmp.Or(wantAfter, d))
 	}
 }
 
-// actor returns how the audit log names the session's user.
-func (e *emulator) actor(token string) (actor string) {
+// auditActor returns how the audit log names the session's user.
+func (e *emulator) auditActor(token string) (actor string) {
 	e.console.API = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		actor = (&interceptor.Call{Context: r.Context(), Principal: &tenant.Principal{KeyID: tenant.MemberKeyID}}).Actor()
 	})

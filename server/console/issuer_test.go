@@ -16,19 +16,19 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// issuer is a provider that signs whatever a test has it say.
+// issuer is an OpenID provider that signs whatever claims the test sets.
 type issuer struct {
 	*httptest.Server
 	key    *rsa.PrivateKey
-	signer *rsa.PrivateKey // of tokens; its own key unless a test says otherwise
+	signer *rsa.PrivateKey // signs tokens; equals key unless a test replaces it
 
 	mu        sync.Mutex
 	challenge string
 	claims    map[string]any
 	used      bool // the code was exchanged
 
-	down                   atomic.Bool            // it does not say where it does what
-	hangs                  atomic.Pointer[string] // this path has no answer
+	down                   atomic.Bool            // discovery returns 503
+	hangs                  atomic.Pointer[string] // requests for this path never get a response
 	discoveries, exchanges atomic.Int64
 }
 
@@ -44,7 +44,7 @@ func newIssuer(t *testing.T) *issuer {
 	t.Helper()
 	p := &issuer{key: issuerKey(), signer: issuerKey()}
 	mux := http.NewServeMux()
-	answer := func(w http.ResponseWriter, v any) {
+	writeJSON := func(w http.ResponseWriter, v any) {
 		w.Header().Set("Content-Type", "application/json")
 		if err := json.NewEncoder(w).Encode(v); err != nil {
 			t.Error(err)
@@ -56,13 +56,13 @@ func newIssuer(t *testing.T) *issuer {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
-		answer(w, map[string]any{
+		writeJSON(w, map[string]any{
 			"issuer": p.URL, "authorization_endpoint": p.URL + "/auth", "token_endpoint": p.URL + "/token", "jwks_uri": p.URL + "/keys",
 			"id_token_signing_alg_values_supported": []string{"RS256"},
 		})
 	})
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: p.key.Public(), KeyID: "k", Algorithm: "RS256", Use: "sig"}}})
+		writeJSON(w, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: p.key.Public(), KeyID: "k", Algorithm: "RS256", Use: "sig"}}})
 	})
 	mux.HandleFunc("/token", func(w http.ResponseWriter, r *http.Request) {
 		p.exchanges.Add(1)
@@ -71,15 +71,15 @@ func newIssuer(t *testing.T) *issuer {
 		sum := sha256.Sum256([]byte(r.FormValue("code_verifier")))
 		if base64.RawURLEncoding.EncodeToString(sum[:]) != p.challenge || r.FormValue("code") != "good" || p.used {
 			w.WriteHeader(http.StatusBadRequest)
-			answer(w, map[string]any{"error": "invalid_grant"})
+			writeJSON(w, map[string]any{"error": "invalid_grant"})
 			return
 		}
 		p.used = true
-		answer(w, map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": p.token(t)})
+		writeJSON(w, map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": p.token(t)})
 	})
 	p.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path := p.hangs.Load(); path != nil && *path == r.URL.Path {
-			_, _ = io.Copy(io.Discard, r.Body) // without which the server does not see that the caller gives up
+			_, _ = io.Copy(io.Discard, r.Body) // the server notices a disconnect only after the body is read
 			<-r.Context().Done()
 			return
 		}

@@ -29,14 +29,16 @@ func (e *emulator) storedNotes() []registry.Note {
 	return all.Notes
 }
 
-func TestNextCheckStep(t *testing.T) {
+// The console rechecks a signed-on user's groups at the provider every checkEvery. Groups
+// that are older than membershipAgeMax are not trusted.
+func TestNextCheckStepDependsOnMembershipAgeAndCheckState(t *testing.T) {
 	t.Parallel()
 	const now = claim.Time(1e15)
 	for _, row := range []struct {
-		checked time.Duration
-		state   checkState
-		since   time.Duration
-		want    checkStep
+		membershipAge time.Duration
+		state         checkState
+		stateAge      time.Duration
+		want          checkStep
 	}{
 		{checkEvery - 1000, checkIdle, 0, proceed},
 		{checkEvery, checkIdle, 0, runCheck},
@@ -51,32 +53,33 @@ func TestNextCheckStep(t *testing.T) {
 		{checkEvery, checkNeedsBrowser, time.Hour, proceed},
 		{membershipAgeMax, checkNeedsBrowser, time.Hour, confirmInBrowser},
 	} {
-		r := sessionRecord{Owner: session.Owner{Checked: now.Add(-row.checked)}, Check: membershipCheck{State: row.state, Since: now.Add(-row.since)}}
+		r := sessionRecord{Owner: session.Owner{Checked: now.Add(-row.membershipAge)}, Check: membershipCheck{State: row.state, Since: now.Add(-row.stateAge)}}
 		if got := r.nextCheckStep(now); got != row.want {
-			t.Errorf("%+v: step %d", row, got)
+			t.Errorf("%+v: nextCheckStep = %d, want %d", row, got, row.want)
 		}
 	}
 }
 
 func TestSessionFollowsTheGroupsAtTheProvider(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec(), Grant{"leads", "k1"}, Grant{"support", "k2"})
-	e.tenant(2, "bank", registry.TenantActive, "bankers read")
-	e.key(registry.Key{ID: "k1"})
-	e.key(registry.Key{ID: "k2"})
+	e := newEmulator(t, entraSpec(), Grant{"leads", "k1"}, Grant{"support", "k2"})
+	e.putTenant(2, "bank", registry.TenantActive, "bankers read")
+	e.putKey(registry.Key{ID: "k1"})
+	e.putKey(registry.Key{ID: "k2"})
 	e.user.groups = []string{"leads", "support"}
 	token := e.newSession()
-	e.want(token, "k1")
+	e.wantAccess(token, "k1")
+	// Each step is the user's groups, and the access that they give.
 	for _, step := range [][2]string{{"support", "k2"}, {"bankers", "bank[read]"}, {"leads bankers", "k1 bank[read]"}, {"", ""}} {
 		e.user.groups = strings.Fields(step[0])
 		e.now = e.now.Add(checkEvery)
-		e.want(token, step[1])
+		e.wantAccess(token, step[1])
 	}
 }
 
 func TestRevokedUserLeavesNothingInTheStore(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
 	for _, note := range e.storedNotes() {
 		if bytes.Contains(note.Doc, []byte("refresh-")) {
@@ -84,7 +87,7 @@ func TestRevokedUserLeavesNothingInTheStore(t *testing.T) {
 		}
 	}
 	e.user.disabled = true
-	e.wantWork(token, time.Hour, "401", checkEvery)
+	e.wantOutcomeWithin(token, time.Hour, "401", checkEvery)
 	if notes := e.storedNotes(); len(notes) != 0 {
 		t.Errorf("%d notes are left, want none", len(notes))
 	}
@@ -92,8 +95,8 @@ func TestRevokedUserLeavesNothingInTheStore(t *testing.T) {
 
 func TestConcurrentRequestsOnTwoServersUseTheRefreshTokenOnce(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, oktaSpec())
-	token, servers := e.newSession(), []*rig{e.rig, e.second(t)}
+	e := newEmulator(t, oktaSpec())
+	token, servers := e.newSession(), []*fixture{e.fixture, e.anotherServer(t)}
 	const requests, rounds = 8, 3
 	for range rounds {
 		e.now = e.now.Add(membershipAgeMax + time.Minute)
@@ -109,7 +112,7 @@ func TestConcurrentRequestsOnTwoServersUseTheRefreshTokenOnce(t *testing.T) {
 			})
 		}
 		done.Wait()
-		e.wantWork(token, time.Minute, "200", 0) // renews the idle timeout
+		e.wantOutcomeWithin(token, time.Minute, "200", 0) // renews the idle timeout
 	}
 	if e.refreshes != rounds {
 		t.Errorf("%d refreshes, want %d", e.refreshes, rounds)
@@ -120,27 +123,27 @@ func TestProviderOutageSuspendsTheSessionAfterFifteenMinutes(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/token", "/userinfo"} { // the second fails after the refresh token was rotated
 		for _, status := range []int{http.StatusServiceUnavailable, http.StatusTooManyRequests} {
-			e := emulate(t, oktaSpec())
+			e := newEmulator(t, oktaSpec())
 			token := e.newSession()
 			e.failing[path] = status
-			e.wantWork(token, time.Hour, "503", 15*time.Minute)
+			e.wantOutcomeWithin(token, time.Hour, "503", 15*time.Minute)
 			for range 60 { // longer than the credential's first expiry
-				e.wantWork(token, time.Minute, "503", 0)
+				e.wantOutcomeWithin(token, time.Minute, "503", 0)
 			}
 			clear(e.failing)
-			e.wantWork(token, time.Hour, "200", 0)
+			e.wantOutcomeWithin(token, time.Hour, "200", 0)
 		}
 	}
 }
 
 func TestFailedCheckIsNotRepeatedByEveryRequest(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, oktaSpec())
+	e := newEmulator(t, oktaSpec())
 	token := e.newSession()
 	e.failing["/userinfo"] = http.StatusBadGateway
 	e.now = e.now.Add(checkEvery)
 	for range 10 {
-		e.want(token, "shop[read]")
+		e.wantAccess(token, "shop[read]")
 	}
 	if e.refreshes != 1 {
 		t.Errorf("%d refreshes, want 1", e.refreshes)
@@ -149,40 +152,40 @@ func TestFailedCheckIsNotRepeatedByEveryRequest(t *testing.T) {
 
 func TestDueCheckDoesNotShortenTheGraceOfAStoreOutage(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
-	e.wantWork(token, checkEvery-time.Minute, "200", 0)
+	e.wantOutcomeWithin(token, checkEvery-time.Minute, "200", 0)
 	e.notes.down.Store(true)
-	e.wantWork(token, time.Minute, "200", 0)
+	e.wantOutcomeWithin(token, time.Minute, "200", 0)
 	writes := e.notes.writes.Load()
-	if e.want(token, "shop[read]"); e.notes.writes.Load() != writes {
+	if e.wantAccess(token, "shop[read]"); e.notes.writes.Load() != writes {
 		t.Error("a request waited for the store that had just failed")
 	}
-	e.wantWork(token, time.Hour, "503", outageMax-time.Minute)
+	e.wantOutcomeWithin(token, time.Hour, "503", outageMax-time.Minute)
 	e.notes.down.Store(false)
-	e.wantWork(token, time.Hour, "200", 0)
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
 }
 
 func TestCheckDoesNotReviveASessionThatEndedMeanwhile(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
-	token, other := e.newSession(), e.second(t)
-	e.onRefresh = func() { other.do(http.MethodDelete, "/console/session", "", cookie(token)) }
-	e.wantWork(token, time.Hour, "401", checkEvery)
-	if other.lives(token) {
+	e := newEmulator(t, entraSpec())
+	token, other := e.newSession(), e.anotherServer(t)
+	e.onRefresh = func() { other.do(http.MethodDelete, "/console/session", "", withSession(token)) }
+	e.wantOutcomeWithin(token, time.Hour, "401", checkEvery)
+	if other.isSignedIn(token) {
 		t.Error("the session is valid after its sign-out")
 	}
 }
 
 func TestCheckFinishesAfterTheBrowserDisconnects(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
 	ctx, disconnect := context.WithCancel(t.Context())
 	e.onRefresh = disconnect
 	e.now = e.now.Add(checkEvery)
-	e.do(http.MethodGet, "/console/session", "", cookie(token), func(q *http.Request) { *q = *q.WithContext(ctx) })
-	e.wantWork(token, time.Hour, "200", 0)
+	e.do(http.MethodGet, "/console/session", "", withSession(token), func(q *http.Request) { *q = *q.WithContext(ctx) })
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
 }
 
 func TestOnlyInvalidGrantEndsTheSession(t *testing.T) {
@@ -211,35 +214,35 @@ func TestOnlyInvalidGrantEndsTheSession(t *testing.T) {
 
 func TestLostRefreshTokenLeadsToTheBrowserAndNotToASignOut(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
 	e.onRefresh = func() { e.notes.down.Store(true) }
-	e.wantWork(token, checkEvery, "200", 0)
+	e.wantOutcomeWithin(token, checkEvery, "200", 0)
 	e.onRefresh = nil
 	e.notes.down.Store(false)
-	e.wantWork(token, time.Hour, "confirm", membershipAgeMax-checkEvery)
+	e.wantOutcomeWithin(token, time.Hour, "confirm", membershipAgeMax-checkEvery)
 }
 
 func TestAddressCanComeFromUserInfoWhileGroupsAreInTheIDToken(t *testing.T) {
 	t.Parallel()
 	spec := oktaSpec()
 	spec.idToken = func(*emulatedUser, []string) claims { return claims{"groups": "unbound"} }
-	e := emulate(t, spec)
-	e.tenant(1, "shop", registry.TenantActive, "email:ann@example.com read")
+	e := newEmulator(t, spec)
+	e.putTenant(1, "shop", registry.TenantActive, "email:ann@example.com read")
 	token := e.newSession()
-	e.wantWork(token, time.Hour, "200", 0)
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
 	e.failing["/userinfo"] = http.StatusBadGateway
-	e.wantWork(token, time.Hour, "503", 15*time.Minute)
+	e.wantOutcomeWithin(token, time.Hour, "503", 15*time.Minute)
 }
 
 func TestChecksDoNotKeepAnIdleSessionAlive(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
 	for idle := time.Minute; idle <= IdleDefault; idle += time.Minute {
 		e.now = e.now.Add(time.Minute)
-		if lives := e.lives(token); lives != (idle < IdleDefault) {
-			t.Fatalf("after %v idle, the session is valid: %v", idle, lives)
+		if signedIn := e.isSignedIn(token); signedIn != (idle < IdleDefault) {
+			t.Fatalf("after %v idle: signed in = %v, want %v", idle, signedIn, idle < IdleDefault)
 		}
 	}
 }
@@ -248,19 +251,19 @@ func TestRefreshWithoutAnIDTokenUsesUserInfo(t *testing.T) {
 	t.Parallel()
 	spec := oktaSpec()
 	spec.noIDTokenOnRefresh = true
-	e := emulate(t, spec)
+	e := newEmulator(t, spec)
 	token := e.newSession()
-	e.wantWork(token, time.Hour, "200", 0)
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
 	e.user.groups = nil
-	e.wantWork(token, time.Hour, "401", checkEvery)
+	e.wantOutcomeWithin(token, time.Hour, "401", checkEvery)
 }
 
-func TestRefreshedIDTokenMustBeTheSameUsers(t *testing.T) {
+func TestRefreshedIDTokenForAnotherUserEndsTheSession(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	token := e.newSession()
 	e.user.subject = "another"
-	e.wantWork(token, time.Hour, "401", checkEvery)
+	e.wantOutcomeWithin(token, time.Hour, "401", checkEvery)
 }
 
 func withoutRefreshTokens(spec providerSpec) providerSpec {
@@ -270,11 +273,11 @@ func withoutRefreshTokens(spec providerSpec) providerSpec {
 
 func TestAccessTokenChecksGroupsUntilItExpires(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, withoutRefreshTokens(oktaSpec()))
+	e := newEmulator(t, withoutRefreshTokens(oktaSpec()))
 	token := e.newSession()
-	e.wantWork(token, time.Hour, "200", 0)
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
 	e.failing["/userinfo"] = http.StatusUnauthorized
-	e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+	e.wantOutcomeWithin(token, time.Hour, "confirm", 15*time.Minute)
 }
 
 func TestBrowserConfirmsGroupsThatNoTokenCanCheck(t *testing.T) {
@@ -284,21 +287,21 @@ func TestBrowserConfirmsGroupsThatNoTokenCanCheck(t *testing.T) {
 	for name, spec := range map[string]providerSpec{"no refresh token": withoutRefreshTokens(entraSpec()), "no new ID token": noIDToken} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			e := emulate(t, spec)
+			e := newEmulator(t, spec)
 			token := e.newSession()
 			for range AbsoluteDefault/membershipAgeMax - 1 {
-				e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+				e.wantOutcomeWithin(token, time.Hour, "confirm", 15*time.Minute)
 				e.wantCall(token, "member-api", "shop", "401")
-				e.visit("?confirm=1", cookie(token))
+				e.followSignOn("?confirm=1", withSession(token))
 			}
-			e.wantWork(token, time.Hour, "401", 15*time.Minute) // confirming did not extend the session
+			e.wantOutcomeWithin(token, time.Hour, "401", 15*time.Minute) // confirming did not extend the session
 		})
 	}
 }
 
 func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, withoutRefreshTokens(entraSpec()))
+	e := newEmulator(t, withoutRefreshTokens(entraSpec()))
 	first := e.newSession()
 	e.user.subject = "another"
 	stored := e.storedNotes()[1]
@@ -306,9 +309,9 @@ func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
 	if !errors.Is(err, errSessionEnded) || !bytes.Equal(e.storedNotes()[1].Doc, stored.Doc) {
 		t.Errorf("error %v, want errSessionEnded and the first session unchanged", err)
 	}
-	second := cookieOf(t, e.visit("?confirm=1", cookie(first)))
-	if actor := e.actor(second); e.lives(first) || !strings.HasPrefix(actor, "sso (another") {
-		t.Errorf("the first session is valid: %v; the second is of %q", e.lives(first), actor)
+	second := sessionCookie(t, e.followSignOn("?confirm=1", withSession(first)))
+	if actor := e.auditActor(second); e.isSignedIn(first) || !strings.HasPrefix(actor, "sso (another") {
+		t.Errorf("first session valid = %v, second session's actor = %q; want false and the other person", e.isSignedIn(first), actor)
 	}
 }
 
@@ -316,9 +319,9 @@ func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
 func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
 	t.Parallel()
 	for _, keepsCredential := range []bool{true, false} {
-		e := emulate(t, entraSpec())
+		e := newEmulator(t, entraSpec())
 		token := e.newSession()
-		e.wantWork(token, time.Hour, "200", 0)
+		e.wantOutcomeWithin(token, time.Hour, "200", 0)
 		notes := e.storedNotes()
 		credential, stored := notes[0], notes[1]
 		var fields map[string]json.RawMessage
@@ -339,11 +342,11 @@ func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !keepsCredential {
-			e.wantWork(token, time.Minute, "confirm", 0)
-			e.visit("?confirm=1", cookie(token))
+			e.wantOutcomeWithin(token, time.Minute, "confirm", 0)
+			e.followSignOn("?confirm=1", withSession(token))
 		}
-		e.wantWork(token, time.Hour, "200", 0)
-		if got, want := e.actor(token), "sso (AAAAsubject, ann@example.com)"; got != want {
+		e.wantOutcomeWithin(token, time.Hour, "200", 0)
+		if got, want := e.auditActor(token), "sso (AAAAsubject, ann@example.com)"; got != want {
 			t.Errorf("actor %q, want %q", got, want)
 		}
 	}
@@ -352,11 +355,11 @@ func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
 func TestRefreshTokenIsNotSentToAnotherProvider(t *testing.T) {
 	t.Parallel()
 	grant := Grant{"devs", "k"}
-	e, other := emulate(t, entraSpec(), grant), emulate(t, entraSpec(), grant)
-	e.key(registry.Key{ID: "k"})
+	e, other := newEmulator(t, entraSpec(), grant), newEmulator(t, entraSpec(), grant)
+	e.putKey(registry.Key{ID: "k"})
 	token := e.newSession()
-	e.rig = e.second(t, func(c *Config) { c.SignOn.Issuer = other.url })
-	e.wantWork(token, time.Hour, "confirm", 15*time.Minute)
+	e.fixture = e.anotherServer(t, func(c *Config) { c.SignOn.Issuer = other.url })
+	e.wantOutcomeWithin(token, time.Hour, "confirm", 15*time.Minute)
 	if other.refreshes != 0 {
 		t.Errorf("the new provider got %d refresh tokens, want none", other.refreshes)
 	}
@@ -367,15 +370,15 @@ func TestLargestSessionFitsDuringACheckAndARotation(t *testing.T) {
 	long := strings.Repeat("g", groupMax)
 	spec := oktaSpec()
 	spec.userInfo = func(u *emulatedUser, _ []string) claims { return claims{"groups": u.groups} }
-	e := emulate(t, spec, Grant{long, "0123456789abcdef"})
-	e.key(registry.Key{ID: "0123456789abcdef"})
+	e := newEmulator(t, spec, Grant{long, "0123456789abcdef"})
+	e.putKey(registry.Key{ID: "0123456789abcdef"})
 	e.user = emulatedUser{subject: strings.Repeat("s", personMax), email: strings.Repeat("e", 200), groups: []string{long}}
 	for i := range 2000 {
 		e.user.groups = append(e.user.groups, fmt.Sprint("group-", i))
 	}
 	token := e.newSession()
-	e.wantWork(token, rotateEvery-time.Minute, "200", 0)
+	e.wantOutcomeWithin(token, rotateEvery-time.Minute, "200", 0)
 	e.now = e.now.Add(time.Minute)
-	token = cookieOf(t, e.do(http.MethodGet, "/console/session", "", cookie(token), there))
-	e.wantWork(token, 2*rotateEvery, "200", 0)
+	token = sessionCookie(t, e.do(http.MethodGet, "/console/session", "", withSession(token), asActiveUser))
+	e.wantOutcomeWithin(token, 2*rotateEvery, "200", 0)
 }

@@ -14,35 +14,33 @@ import (
 	"github.com/warifu/warifu/server/interceptor"
 )
 
-// TestSignOnsThatFail: an address whose sign-ons come to nothing is told to stop, and the
-// provider is spared.
-func TestSignOnsThatFail(t *testing.T) {
+// Throttled sign-ons do not reach the provider.
+func TestRepeatedFailedSignOnsAreThrottled(t *testing.T) {
 	t.Parallel()
-	s := beginSignOn(t)
+	s := newSignOnFixture(t)
 	for i := range interceptor.FailuresPerMinute + 3 {
 		want := map[bool]int{true: http.StatusForbidden, false: http.StatusTooManyRequests}[i < interceptor.FailuresPerMinute]
 		if got := s.callback(s.state, s.cookie, "bad").Code; got != want {
-			t.Fatalf("sign-on %d: %d", i, got)
+			t.Fatalf("sign-on %d: status %d, want %d", i, got, want)
 		}
 	}
-	// The client tries both ways of bringing its secret until one has been taken.
+	// The OAuth client tries both ways of sending its secret until one succeeds.
 	if n := s.issuer.exchanges.Load(); n > 2*interceptor.FailuresPerMinute {
-		t.Errorf("the provider was asked %d times", n)
+		t.Errorf("the provider got %d token requests, want at most two per unthrottled sign-on", n)
 	}
 	s.now = s.now.Add(time.Minute)
 	if got := s.callback(s.state, s.cookie, s.code).Code; got != http.StatusFound {
-		t.Errorf("in the next minute: %d", got)
+		t.Errorf("in the next minute: status %d, want 302", got)
 	}
 }
 
-// TestDiscovery: a provider that does not answer is asked now and then, however many want
-// to sign on, and once more when it is back.
-func TestDiscovery(t *testing.T) {
+// A failed discovery is retried only after discoveryBackoff, and a successful one is cached.
+func TestDiscoveryIsSharedCachedAndBackedOff(t *testing.T) {
 	t.Parallel()
 	p := newIssuer(t)
-	r := setup(t, "")
-	r = r.second(t, func(c *Config) {
-		c.SignOn = &SignOn{Issuer: p.URL, ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []Grant{{"g", r.ids["viewer"].ID}}, Scopes: []string{"email"}}
+	r := newFixture(t, "")
+	r = r.anotherServer(t, func(c *Config) {
+		c.SignOn = &SignOn{Issuer: p.URL, ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []Grant{{"g", r.keyRows["viewer"].ID}}, Scopes: []string{"email"}}
 	})
 	start := func() *httptest.ResponseRecorder { return r.do(http.MethodGet, "/console/oidc/start", "") }
 	p.down.Store(true)
@@ -50,53 +48,51 @@ func TestDiscovery(t *testing.T) {
 	for range 20 {
 		wait.Go(func() {
 			if w := start(); w.Code != http.StatusBadGateway {
-				t.Errorf("%d %s", w.Code, w.Body)
+				t.Errorf("provider down: response %d %s, want 502", w.Code, w.Body)
 			}
 		})
 	}
 	wait.Wait()
 	if n := p.discoveries.Load(); n != 1 {
-		t.Errorf("it was asked %d times at once", n)
+		t.Errorf("%d discovery requests for 20 concurrent sign-ons, want 1", n)
 	}
 	p.down.Store(false)
 	if w := start(); w.Code != http.StatusBadGateway {
-		t.Errorf("within the pause: %d", w.Code)
+		t.Errorf("within the backoff: status %d, want 502", w.Code)
 	}
 	r.now = r.now.Add(discoveryBackoff)
 	for range 3 {
 		w := start()
 		if to, err := url.Parse(w.Header().Get("Location")); w.Code != http.StatusFound || err != nil || to.Query().Get("scope") != "openid email" {
-			t.Errorf("%d %v", w.Code, w.Header())
+			t.Errorf("after the backoff: response %d %v, want a redirect with the scopes openid and email", w.Code, w.Header())
 		}
 	}
 	if n := p.discoveries.Load(); n != 2 {
-		t.Errorf("it was asked %d times", n)
+		t.Errorf("%d discovery requests in total, want 2", n)
 	}
 }
 
-// TestAProviderThatHangs: nobody waits for it longer than the bound, for its keys either.
-func TestAProviderThatHangs(t *testing.T) {
+func TestHungProviderEndpointTimesOut(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/.well-known/openid-configuration", "/token", "/keys"} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
-			s := beginSignOn(t)
-			s = &signedOn{rig: s.second(t), issuer: s.issuer, state: s.state, cookie: s.cookie, code: s.code} // it knows nothing yet
+			s := newSignOnFixture(t)
+			s = &signOnFixture{fixture: s.anotherServer(t), issuer: s.issuer, state: s.state, cookie: s.cookie, code: s.code} // a new server has nothing cached
 			if got := s.console.signOn.provider.http.Timeout; got != providerTimeout {
-				t.Errorf("the bound is %v", got)
+				t.Errorf("timeout = %v, want %v", got, providerTimeout)
 			}
 			s.console.signOn.provider.http.Timeout = 50 * time.Millisecond
 			s.issuer.hangs.Store(&path)
 			if w := s.callback(s.state, s.cookie, s.code); w.Code != http.StatusForbidden {
-				t.Errorf("%d", w.Code)
+				t.Errorf("status %d, want 403", w.Code)
 			}
 		})
 	}
 }
 
-// TestPerson: only what the provider has verified is a name; otherwise its own. What
-// would not be told apart in the audit log is refused.
-func TestPerson(t *testing.T) {
+// A name that is too long, or that would be ambiguous in the audit log, is refused (want "").
+func TestPersonIsTheVerifiedEmailOrElseTheSubject(t *testing.T) {
 	t.Parallel()
 	email := func(x any) map[string]any { return map[string]any{"email": x, "email_verified": true} }
 	for _, row := range []struct {
@@ -115,13 +111,12 @@ func TestPerson(t *testing.T) {
 		{nil, "", ""},
 	} {
 		if got, err := personOf(row.claims, row.subject); got != row.want || (err == nil) != (row.want != "") {
-			t.Errorf("%v, %q: %q, %v", row.claims, row.subject, got, err)
+			t.Errorf("personOf(%v, %q) = %q, %v; want %q", row.claims, row.subject, got, err, row.want)
 		}
 	}
 }
 
-// TestHugeAnswers: a provider whose answer does not end costs no more memory than a bound.
-func TestHugeAnswers(t *testing.T) {
+func TestEndlessProviderResponseIsCutOff(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Int64
 	huge := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -135,13 +130,13 @@ func TestHugeAnswers(t *testing.T) {
 		}
 	}))
 	t.Cleanup(huge.Close)
-	r := setup(t, "").second(t, func(c *Config) {
+	r := newFixture(t, "").anotherServer(t, func(c *Config) {
 		c.SignOn = &SignOn{Issuer: huge.URL, ClientID: "c", ClientSecret: "s", URL: "https://h", Grants: []Grant{{"g", "k"}}}
 	})
 	if w := r.do(http.MethodGet, "/console/oidc/start", ""); w.Code != http.StatusBadGateway {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("response %d %s, want 502", w.Code, w.Body)
 	}
-	if n := sent.Load(); n > 64<<20 { // what lies between the two ends of a connection is more than the bound
-		t.Errorf("%d bytes were taken", n)
+	if n := sent.Load(); n > 64<<20 { // socket buffers hold more than the console's limit
+		t.Errorf("the provider sent %d bytes, want at most 64 MiB", n)
 	}
 }

@@ -25,23 +25,24 @@ func TestProvidersWorkWithDefaultSettings(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			e := emulate(t, row.spec)
+			e := newEmulator(t, row.spec)
 			e.user.hostedDomain = "example.com"
-			e.tenant(1, "shop", registry.TenantActive, row.binding+" read")
+			e.putTenant(1, "shop", registry.TenantActive, row.binding+" read")
 			token := e.newSession()
-			if got := e.actor(token); got != row.actor {
+			if got := e.auditActor(token); got != row.actor {
 				t.Errorf("actor %q, want %q", got, row.actor)
 			}
-			e.wantWork(token, 2*time.Hour, "200", 0)
+			e.wantOutcomeWithin(token, 2*time.Hour, "200", 0)
 			e.user.disabled = true
-			e.wantWork(token, time.Hour, "401", checkEvery)
+			e.wantOutcomeWithin(token, time.Hour, "401", checkEvery)
 		})
 	}
 }
 
-func TestScopesAreThoseThatTheClientMayRequest(t *testing.T) {
+func TestSignOnRequestsOnlyScopesThatTheProviderAccepts(t *testing.T) {
 	t.Parallel()
 	const basic = "openid email profile"
+	// listed is the discovery document's scopes. accepted is what the provider lets this client request.
 	for name, row := range map[string]struct {
 		path, listed, accepted string
 		configured             []string
@@ -65,9 +66,9 @@ func TestScopesAreThoseThatTheClientMayRequest(t *testing.T) {
 			if row.listed != "" {
 				spec.listed = strings.Fields(row.listed)
 			}
-			e := emulate(t, spec)
+			e := newEmulator(t, spec)
 			e.console.signOn.Scopes = row.configured
-			w := e.visit("?next=claims")
+			w := e.followSignOn("?next=claims")
 			if got := e.request.Get("scope"); got != row.want || w.Header().Get("Location") != Path+"claims" {
 				t.Errorf("scopes %q and response %d %s, want %q and a redirect to the claims", got, w.Code, w.Body, row.want)
 			}
@@ -79,12 +80,12 @@ func TestSignOnStopsWhenEveryChoiceOfScopesIsRefused(t *testing.T) {
 	t.Parallel()
 	spec := oktaSpec()
 	spec.accepted = []string{"openid"}
-	if w := emulate(t, spec).visit(""); w.Code != http.StatusForbidden {
+	if w := newEmulator(t, spec).followSignOn(""); w.Code != http.StatusForbidden {
 		t.Errorf("status %d, want 403", w.Code)
 	}
 }
 
-func TestRefusalSaysWhatTheProviderReported(t *testing.T) {
+func TestRefusalExplainsWhyTheProviderSentNoUsableGroups(t *testing.T) {
 	t.Parallel()
 	many := []string{"devs"}
 	for i := range 200 {
@@ -96,9 +97,9 @@ func TestRefusalSaysWhatTheProviderReported(t *testing.T) {
 	}{
 		groupsOverage: {entraSpec(), many}, groupsMissing: {entraSpec(), nil}, groupsUnsupported: {googleSpec(), nil}, groupsListed: {oktaSpec(), nil},
 	} {
-		e := emulate(t, row.spec)
+		e := newEmulator(t, row.spec)
 		e.user.groups = row.groups
-		w := e.visit("")
+		w := e.followSignOn("")
 		for report := groupsListed; report <= groupsUnsupported; report++ {
 			text := (&oidcUser{report: report}).refusal(claimGroups)
 			if w.Code != http.StatusForbidden || strings.Contains(w.Body.String(), text) != (report == want) {
@@ -108,7 +109,7 @@ func TestRefusalSaysWhatTheProviderReported(t *testing.T) {
 	}
 }
 
-func TestAddressBindingNeedsAnAddressThatTheProviderVouchesFor(t *testing.T) {
+func TestEmailBindingNeedsAnAddressVerifiedByTheProvider(t *testing.T) {
 	t.Parallel()
 	const group = "email:kim@example.com"
 	for name, row := range map[string]struct {
@@ -116,16 +117,16 @@ func TestAddressBindingNeedsAnAddressThatTheProviderVouchesFor(t *testing.T) {
 		dialect dialect
 		want    bool
 	}{
-		"verified":                   {claims{"email": "Kim@example.com", "email_verified": true}, standard, true},
-		"not verified":               {claims{"email": "kim@example.com", "email_verified": false}, standard, false},
-		"no flag":                    {claims{"email": "kim@example.com"}, entra, false},
-		"a group of that name":       {claims{"groups": []any{group, "email:Kim@example.com"}}, standard, false},
-		"a Kelvin sign":              {claims{"email": "\u212aim@example.com", "email_verified": true}, standard, false},
-		"Google Workspace":           {claims{"email": "kim@example.com", "email_verified": true, "hd": "example.com"}, google, true},
-		"a private Google account":   {claims{"email": "kim@example.com", "email_verified": true}, google, false},
-		"the flag of another":        {claims{"email": "kim@example.com"}.withUserInfo(claims{"email": "eve@example.com", "email_verified": true}), okta, false},
-		"a flag without its address": {claims{"email": "kim@example.com"}.withUserInfo(claims{"email_verified": true}), okta, false},
-		"an address without a flag":  {claims{"email_verified": true}.withUserInfo(claims{"email": "kim@example.com"}), okta, false},
+		"verified":                             {claims{"email": "Kim@example.com", "email_verified": true}, standard, true},
+		"not verified":                         {claims{"email": "kim@example.com", "email_verified": false}, standard, false},
+		"no flag":                              {claims{"email": "kim@example.com"}, entra, false},
+		"a group of that name":                 {claims{"groups": []any{group, "email:Kim@example.com"}}, standard, false},
+		"a Kelvin sign":                        {claims{"email": "\u212aim@example.com", "email_verified": true}, standard, false},
+		"Google Workspace":                     {claims{"email": "kim@example.com", "email_verified": true, "hd": "example.com"}, google, true},
+		"a private Google account":             {claims{"email": "kim@example.com", "email_verified": true}, google, false},
+		"the verified flag of another address": {claims{"email": "kim@example.com"}.withUserInfo(claims{"email": "eve@example.com", "email_verified": true}), okta, false},
+		"a flag without its address":           {claims{"email": "kim@example.com"}.withUserInfo(claims{"email_verified": true}), okta, false},
+		"an address without a flag":            {claims{"email_verified": true}.withUserInfo(claims{"email": "kim@example.com"}), okta, false},
 	} {
 		user, err := userOf(row.claims, "sub", claimGroups, row.dialect)
 		if err != nil || slices.Contains(user.groups, group) != row.want {
@@ -134,21 +135,21 @@ func TestAddressBindingNeedsAnAddressThatTheProviderVouchesFor(t *testing.T) {
 	}
 }
 
-func TestAddressCanMapToAKey(t *testing.T) {
+func TestEmailAddressCanMapToAKey(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, googleSpec(), Grant{"email:Ann@gmail.com", "k"})
-	e.key(registry.Key{ID: "k"})
+	e := newEmulator(t, googleSpec(), Grant{"email:Ann@gmail.com", "k"})
+	e.putKey(registry.Key{ID: "k"})
 	e.user.email = "ann@gmail.com"
 	token := e.newSession()
-	e.wantWork(token, time.Hour, "200", 0)
-	e.want(token, "k")
+	e.wantOutcomeWithin(token, time.Hour, "200", 0)
+	e.wantAccess(token, "k")
 }
 
 func TestUserInfoMustBeAboutTheSameUser(t *testing.T) {
 	t.Parallel()
 	spec := oktaSpec()
 	spec.userInfo = func(*emulatedUser, []string) claims { return claims{"sub": "another", "groups": "devs"} }
-	if w := emulate(t, spec).visit(""); w.Code != http.StatusForbidden {
+	if w := newEmulator(t, spec).followSignOn(""); w.Code != http.StatusForbidden {
 		t.Errorf("status %d, want 403", w.Code)
 	}
 }
@@ -157,20 +158,20 @@ func TestGroupsInTheIDTokenNeedNoUserInfo(t *testing.T) {
 	t.Parallel()
 	spec := entraSpec()
 	spec.authorizePath = "/auth"
-	e := emulate(t, spec)
+	e := newEmulator(t, spec)
 	e.failing["/userinfo"] = http.StatusUnauthorized
-	e.wantWork(e.newSession(), time.Hour, "200", 0)
+	e.wantOutcomeWithin(e.newSession(), time.Hour, "200", 0)
 }
 
 func TestLogNamesBothIssuersOfAMismatch(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	var log strings.Builder
-	e.rig = e.second(t, func(c *Config) {
+	e.fixture = e.anotherServer(t, func(c *Config) {
 		c.SignOn.Issuer = e.url + "/"
 		c.Logger = slog.New(interceptor.Redacted(slog.NewTextHandler(&log, nil)))
 	})
-	if w := e.visit(""); w.Code != http.StatusBadGateway || strings.Count(log.String(), e.url) != 2 {
+	if w := e.followSignOn(""); w.Code != http.StatusBadGateway || strings.Count(log.String(), e.url) != 2 {
 		t.Errorf("status %d and log %s, want 502 and both URLs", w.Code, &log)
 	}
 }

@@ -7,154 +7,148 @@ import (
 	"time"
 )
 
-// look asks for the session, and returns the token that it goes on with; "" where it is
-// over.
-func (r *rig) look(t *testing.T, token string) string {
+// pollSession requests the session, which may rotate its token. It returns the token to use
+// from then on, or "" if the session has ended.
+func (r *fixture) pollSession(t *testing.T, token string) string {
 	t.Helper()
-	w := r.do(http.MethodGet, "/console/session", "", cookie(token))
+	w := r.do(http.MethodGet, "/console/session", "", withSession(token))
 	switch {
 	case w.Code == http.StatusUnauthorized:
 		return ""
 	case w.Code != http.StatusOK:
-		t.Fatalf("%d %s", w.Code, w.Body)
+		t.Fatalf("session request: %d %s, want 200 or 401", w.Code, w.Body)
 	case len(w.Result().Cookies()) == 0:
 		return token
 	}
-	return cookieOf(t, w)
+	return sessionCookie(t, w)
 }
 
-// grown is a token that is old enough for another one to follow it.
-func (r *rig) grown(t *testing.T) string {
+// tokenDueForRotation signs in and keeps the session active for rotateEvery.
+func (r *fixture) tokenDueForRotation(t *testing.T) string {
 	t.Helper()
 	token := r.signIn(t, "viewer")
 	for range 3 {
-		if r.look(t, token) != token {
-			t.Fatal("it was rotated early")
+		if r.pollSession(t, token) != token {
+			t.Fatal("the token was rotated before rotateEvery")
 		}
 		r.now = r.now.Add(rotateEvery / 3)
-		r.call(token, there)
+		r.callAPI(token, asActiveUser)
 	}
 	return token
 }
 
-// TestRotation: a session that goes on gets another token, and when that is used the one
-// before ends, but for calls that are under way.
-func TestRotation(t *testing.T) {
+// The grace period starts with the first use of the new token, and lets in-flight calls finish.
+func TestOldTokenExpiresAGracePeriodAfterRotation(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
-	token := r.grown(t)
-	next := r.look(t, token)
+	r := newFixture(t, "")
+	token := r.tokenDueForRotation(t)
+	next := r.pollSession(t, token)
 	if next == token || next == "" {
-		t.Fatalf("it is not rotated: %q", next)
+		t.Fatalf("token after rotateEvery = %q, want a new one", next)
 	}
-	if r.look(t, token) != token || r.look(t, next) != next {
-		t.Fatal("calls that are under way are cut off, or a third token is given")
+	if r.pollSession(t, token) != token || r.pollSession(t, next) != next {
+		t.Fatal("the old or the new token was refused or rotated again, want both accepted as they are")
 	}
 	r.now = r.now.Add(rotateGrace - time.Second)
-	if r.call(token).Code != http.StatusTeapot {
-		t.Error("within its grace the token before is over")
+	if r.callAPI(token).Code != http.StatusTeapot {
+		t.Error("the old token was refused within the grace period")
 	}
 	r.now = r.now.Add(time.Second)
-	if r.call(token, there).Code != http.StatusUnauthorized || r.look(t, token) != "" || r.look(t, next) != next {
-		t.Error("the token before is good still, or the new one is not")
+	if r.callAPI(token, asActiveUser).Code != http.StatusUnauthorized || r.pollSession(t, token) != "" || r.pollSession(t, next) != next {
+		t.Error("after the grace period, want the old token refused and the new one accepted")
 	}
 	r.now = r.now.Add(-rotateGrace - rotateEvery).Add(AbsoluteDefault)
-	if r.lives(next) {
-		t.Error("another token has made the session longer")
+	if r.isSignedIn(next) {
+		t.Error("rotation extended the session beyond its absolute lifetime")
 	}
 }
 
-// TestALostToken: an answer with another token that never arrives signs nobody out, and
-// the session gets one again.
-func TestALostToken(t *testing.T) {
+func TestLostRotationResponseLeadsToAnotherRotation(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
-	token := r.grown(t)
-	lost := r.look(t, token)
+	r := newFixture(t, "")
+	token := r.tokenDueForRotation(t)
+	lost := r.pollSession(t, token)
 	r.now = r.now.Add(rotateGrace)
-	r.call(token, there)
-	again := r.look(t, token)
+	r.callAPI(token, asActiveUser)
+	again := r.pollSession(t, token)
 	if again == token || again == "" || again == lost {
-		t.Fatalf("it gets %q, then %q, for %q", lost, again, token)
+		t.Fatalf("got the tokens %q and then %q for %q, want three different ones", lost, again, token)
 	}
-	if r.look(t, lost) != "" {
-		t.Error("the lost one is good still")
+	if r.pollSession(t, lost) != "" {
+		t.Error("the lost token is still accepted")
 	}
-	if r.look(t, again) != again || !r.lives(token) {
-		t.Error("it was signed out")
+	if r.pollSession(t, again) != again || !r.isSignedIn(token) {
+		t.Error("the session ended, want both the original and the latest token accepted")
 	}
 }
 
-// TestRotationAtManyServers: nothing makes the token before live on, at no server, and it
-// gets nobody a third one.
-func TestRotationAtManyServers(t *testing.T) {
+func TestOldTokenExpiresOnEveryServerAndRotatesOnlyOnce(t *testing.T) {
 	t.Parallel()
-	a := setup(t, "")
-	b := a.second(t)
-	token := a.grown(t)
-	b.call(token, there)
-	next := a.look(t, token)
-	if b.look(t, token) != token { // it knows by now what the other has given out
-		t.Fatal("two tokens were given out")
+	a := newFixture(t, "")
+	b := a.anotherServer(t)
+	token := a.tokenDueForRotation(t)
+	b.callAPI(token, asActiveUser)
+	next := a.pollSession(t, token)
+	if b.pollSession(t, token) != token { // b sees that a has already rotated it
+		t.Fatal("the second server rotated the token again")
 	}
-	if b.look(t, next) != next || a.look(t, next) != next {
-		t.Fatal("the new token is not good everywhere")
+	if b.pollSession(t, next) != next || a.pollSession(t, next) != next {
+		t.Fatal("a server refused or rotated the new token")
 	}
 	for end := a.now.Add(rotateGrace + reloadEvery); a.now.Before(end); a.now = a.now.Add(time.Second) {
-		for _, r := range []*rig{a, b} {
-			r.call(token, there)
-			if got := r.look(t, token); got != token && got != "" {
-				t.Fatal("the token before got another one")
+		for _, r := range []*fixture{a, b} {
+			r.callAPI(token, asActiveUser)
+			if got := r.pollSession(t, token); got != token && got != "" {
+				t.Fatal("the old token was exchanged for another new one")
 			}
 		}
 	}
-	for name, r := range map[string]*rig{"the server that rotated it": a, "another": b, "a new one": a.second(t)} {
-		if r.lives(token) || r.call(token, there).Code != http.StatusUnauthorized || !r.lives(next) {
-			t.Errorf("%s: the token before is good still, or the new one is not", name)
+	for name, r := range map[string]*fixture{"the server that rotated it": a, "another": b, "a new one": a.anotherServer(t)} {
+		if r.isSignedIn(token) || r.callAPI(token, asActiveUser).Code != http.StatusUnauthorized || !r.isSignedIn(next) {
+			t.Errorf("%s: want the old token refused and the new one accepted", name)
 		}
 	}
 }
 
-// TestSignOutEndsAllTokens: whichever token signs out, and whenever it does, no token of
-// the session is good after it.
+// This holds whichever of the session's three successive tokens signs out, even during a rotation.
 func TestSignOutEndsAllTokens(t *testing.T) {
 	t.Parallel()
-	for _, by := range []string{"the first", "the second", "the third"} {
+	for _, signOutToken := range []string{"the first", "the second", "the third"} {
 		for _, during := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, during a rotation: %v", by, during), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s, during a rotation: %v", signOutToken, during), func(t *testing.T) {
 				t.Parallel()
-				a := setup(t, "")
-				b := a.second(t)
-				tokens := map[string]string{"the first": a.grown(t)}
-				tokens["the second"] = a.look(t, tokens["the first"])
-				if a.look(t, tokens["the second"]) == "" {
-					t.Fatal("it is not rotated")
+				a := newFixture(t, "")
+				b := a.anotherServer(t)
+				tokens := map[string]string{"the first": a.tokenDueForRotation(t)}
+				tokens["the second"] = a.pollSession(t, tokens["the first"])
+				if a.pollSession(t, tokens["the second"]) == "" {
+					t.Fatal("the rotated token was refused")
 				}
-				a.now = a.now.Add(rotateEvery / 3) // the grace of the first is over
+				a.now = a.now.Add(rotateEvery / 3) // the first token's grace period is over
 				for range 2 {
-					a.call(tokens["the second"], there)
+					a.callAPI(tokens["the second"], asActiveUser)
 					a.now = a.now.Add(rotateEvery / 3)
 				}
-				a.call(tokens["the second"], there)
-				b.call(tokens["the second"], there)
-				out := func() {
-					if w := b.do(http.MethodDelete, "/console/session", "", cookie(tokens[by])); w.Code != http.StatusNoContent {
-						t.Errorf("%d %s", w.Code, w.Body)
+				a.callAPI(tokens["the second"], asActiveUser)
+				b.callAPI(tokens["the second"], asActiveUser)
+				signOut := func() {
+					if w := b.do(http.MethodDelete, "/console/session", "", withSession(tokens[signOutToken])); w.Code != http.StatusNoContent {
+						t.Errorf("sign-out: %d %s, want 204", w.Code, w.Body)
 					}
 				}
-				if during && by != "the third" {
-					a.notes.before = out
+				if during && signOutToken != "the third" {
+					a.notes.beforeSwap = signOut
 				}
-				tokens["the third"] = a.look(t, tokens["the second"])
-				a.notes.before = nil
-				if !during || by == "the third" {
-					out()
+				tokens["the third"] = a.pollSession(t, tokens["the second"])
+				a.notes.beforeSwap = nil
+				if !during || signOutToken == "the third" {
+					signOut()
 				}
 				a.now = a.now.Add(reloadEvery)
 				for name, token := range tokens {
-					for _, r := range []*rig{a, b, a.second(t)} {
-						if r.lives(token) || r.call(token, there).Code != http.StatusUnauthorized {
-							t.Errorf("%s is good still", name)
+					for _, r := range []*fixture{a, b, a.anotherServer(t)} {
+						if r.isSignedIn(token) || r.callAPI(token, asActiveUser).Code != http.StatusUnauthorized {
+							t.Errorf("%s token is still accepted after the sign-out", name)
 						}
 					}
 				}
@@ -163,51 +157,49 @@ func TestSignOutEndsAllTokens(t *testing.T) {
 	}
 }
 
-// TestTwoRotationsAtOnce: one of them gets a token, and the other goes on as it is.
-func TestTwoRotationsAtOnce(t *testing.T) {
+func TestConcurrentRotationsIssueOnlyOneNewToken(t *testing.T) {
 	t.Parallel()
-	a := setup(t, "")
-	b := a.second(t)
-	token := a.grown(t)
-	b.call(token)
+	a := newFixture(t, "")
+	b := a.anotherServer(t)
+	token := a.tokenDueForRotation(t)
+	b.callAPI(token)
 	var won string
-	a.notes.before = func() {
-		a.notes.before = nil
-		won = b.look(t, token)
+	a.notes.beforeSwap = func() {
+		a.notes.beforeSwap = nil
+		won = b.pollSession(t, token)
 	}
-	if lost := a.look(t, token); lost != token || won == token || won == "" {
-		t.Fatalf("one has %q, the other %q", won, lost)
+	if lost := a.pollSession(t, token); lost != token || won == token || won == "" {
+		t.Fatalf("the winner has %q and the loser %q, want a new token and the old one", won, lost)
 	}
-	if a.look(t, won) != won || b.look(t, won) != won {
-		t.Error("the token that was given out is not good")
+	if a.pollSession(t, won) != won || b.pollSession(t, won) != won {
+		t.Error("a server refused or rotated the new token")
 	}
 }
 
-// TestClocksOfServers: a session ends by the store's clock, whatever those of servers say.
-func TestClocksOfServers(t *testing.T) {
+func TestSessionLifetimeFollowsStoreTimeDespiteClockSkew(t *testing.T) {
 	t.Parallel()
-	a := setup(t, "")
+	a := newFixture(t, "")
 	behind := func(by time.Duration) func(*Config) {
 		return func(c *Config) { c.Clock = func() time.Time { return a.now.Add(-by) } }
 	}
-	all := []*rig{a, a.second(t, behind(20*time.Minute)), a.second(t, behind(-20*time.Minute))}
-	token := all[1].signIn(t, "viewer")
-	began := a.now
-	for a.now.Before(began.Add(AbsoluteDefault)) {
-		for i, r := range all {
-			if next := r.look(t, token); next == "" {
-				t.Fatalf("server %d: it ended after %v", i, a.now.Sub(began))
-			} else if r.look(t, next) == next {
+	servers := []*fixture{a, a.anotherServer(t, behind(20*time.Minute)), a.anotherServer(t, behind(-20*time.Minute))}
+	token := servers[1].signIn(t, "viewer")
+	start := a.now
+	for a.now.Before(start.Add(AbsoluteDefault)) {
+		for i, r := range servers {
+			if next := r.pollSession(t, token); next == "" {
+				t.Fatalf("server %d ended the session early, after %v", i, a.now.Sub(start))
+			} else if r.pollSession(t, next) == next {
 				token = next
 			}
-			r.call(token, there)
+			r.callAPI(token, asActiveUser)
 		}
 		a.now = a.now.Add(IdleDefault - renewEvery)
 	}
-	a.now = began.Add(AbsoluteDefault)
-	for i, r := range all {
-		if r.lives(token) {
-			t.Errorf("server %d: it has no end", i)
+	a.now = start.Add(AbsoluteDefault)
+	for i, r := range servers {
+		if r.isSignedIn(token) {
+			t.Errorf("server %d accepts the session beyond its absolute lifetime", i)
 		}
 	}
 }

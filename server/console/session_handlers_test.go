@@ -9,11 +9,10 @@ import (
 	"time"
 )
 
-// TestSignIn: a key becomes a cookie that scripts and other sites do not get.
-func TestSignIn(t *testing.T) {
+func TestSignInExchangesAKeyForAHardenedSessionCookie(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
-	w := r.do(http.MethodPost, "/console/session", message(r.keys["owner"]), asJSON)
+	r := newFixture(t, "")
+	w := r.do(http.MethodPost, "/console/session", signInBody(r.keys["owner"]), asJSON)
 	set := w.Header().Get("Set-Cookie")
 	for _, want := range []string{"__Host-warifu-session=", "Path=/", "Secure", "HttpOnly", "SameSite=Strict"} {
 		if !strings.Contains(set, want) {
@@ -21,165 +20,163 @@ func TestSignIn(t *testing.T) {
 		}
 	}
 	if strings.Contains(set, "Domain") || w.Header().Get("Cache-Control") != "no-store" || strings.Contains(w.Body.String(), r.keys["owner"][20:]) {
-		t.Errorf("%s, %v, %s", set, w.Header(), w.Body)
+		t.Errorf("cookie %s, headers %v, body %s; want no Domain, no-store and no key secret", set, w.Header(), w.Body)
 	}
-	token := cookieOf(t, w)
-	if key, secret, _ := strings.Cut(token, "."); key != r.ids["owner"].ID || len(secret) != 86 {
-		t.Errorf("%d characters of token", len(token))
+	token := sessionCookie(t, w)
+	if key, secret, _ := strings.Cut(token, "."); key != r.keyRows["owner"].ID || len(secret) != 86 {
+		t.Errorf("the token has %d characters, want the key ID, a dot and an 86-character secret", len(token))
 	}
 	var got identity
-	if err := json.Unmarshal(r.do(http.MethodGet, "/console/session", "", cookie(token)).Body.Bytes(), &got); err != nil {
+	if err := json.Unmarshal(r.do(http.MethodGet, "/console/session", "", withSession(token)).Body.Bytes(), &got); err != nil {
 		t.Fatal(err)
 	}
-	if got.KeyID != r.ids["owner"].ID || got.Tenant != "shop" || got.Platform || got.Role != "tenant admin" || got.Version != "v1" ||
+	if got.KeyID != r.keyRows["owner"].ID || got.Tenant != "shop" || got.Platform || got.Role != "tenant admin" || got.Version != "v1" ||
 		!slices.Equal(got.Scopes, []string{"read", "resolve", "admin:tenant"}) || !got.ExpiresAt.Equal(r.now.Add(AbsoluteDefault)) || got.IdleSeconds != 1800 {
-		t.Errorf("%+v", got)
+		t.Errorf("identity = %+v, want a tenant admin of shop with the default timeouts", got)
 	}
 }
 
-// TestNotSignedIn: whatever is wrong, there is no session.
-func TestNotSignedIn(t *testing.T) {
+func TestMalformedCrossSiteOrUnprivilegedSignInIsRefused(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
-	good := message(r.keys["viewer"])
+	r := newFixture(t, "")
+	good := signInBody(r.keys["viewer"])
 	for name, row := range map[string]struct {
 		body string
-		opts []asked
+		opts []requestOption
 		code int
 	}{
-		"a form's type":         {good, []asked{with("Content-Type", "text/plain")}, 400},
-		"no type":               {good, nil, 400},
-		"no JSON":               {"key", []asked{asJSON}, 400},
-		"no key":                {"{}", []asked{asJSON}, 400},
-		"a long body":           {message(strings.Repeat("x", keyBytesMax)), []asked{asJSON}, 400},
-		"a key that claims":     {message(r.keys["claimer"]), []asked{asJSON}, 403},
-		"a key that decides":    {message(r.keys["decider"]), []asked{asJSON}, 403},
-		"plain HTTP, elsewhere": {good, []asked{asJSON, with("Origin", "http://console.example"), with("Sec-Fetch-Site", "same-origin")}, 403},
-		"another site":          {good, []asked{asJSON, with("Sec-Fetch-Site", "cross-site")}, 403},
-		"another host":          {good, []asked{asJSON, with("Sec-Fetch-Site", "same-site")}, 403},
-		"another origin":        {good, []asked{asJSON, with("Origin", "https://evil.example")}, 403},
+		"a form's content type":       {good, []requestOption{withHeader("Content-Type", "text/plain")}, 400},
+		"no content type":             {good, nil, 400},
+		"no JSON":                     {"key", []requestOption{asJSON}, 400},
+		"no key":                      {"{}", []requestOption{asJSON}, 400},
+		"a long body":                 {signInBody(strings.Repeat("x", keyBytesMax)), []requestOption{asJSON}, 400},
+		"a claim-only key":            {signInBody(r.keys["claimer"]), []requestOption{asJSON}, 403},
+		"a resolve-only key":          {signInBody(r.keys["decider"]), []requestOption{asJSON}, 403},
+		"plain HTTP on a remote host": {good, []requestOption{asJSON, withHeader("Origin", "http://console.example"), withHeader("Sec-Fetch-Site", "same-origin")}, 403},
+		"another site":                {good, []requestOption{asJSON, withHeader("Sec-Fetch-Site", "cross-site")}, 403},
+		"another host":                {good, []requestOption{asJSON, withHeader("Sec-Fetch-Site", "same-site")}, 403},
+		"another origin":              {good, []requestOption{asJSON, withHeader("Origin", "https://evil.example")}, 403},
 	} {
 		w := r.do(http.MethodPost, "/console/session", row.body, row.opts...)
 		if w.Code != row.code || w.Header().Get("Set-Cookie") != "" {
-			t.Errorf("%s: %d %v %s", name, w.Code, w.Header(), w.Body)
+			t.Errorf("%s: response %d %v %s, want %d and no cookie", name, w.Code, w.Header(), w.Body, row.code)
 		}
 	}
+	// HTTPS and loopback origins are accepted.
 	for _, origin := range []string{"https://console.example", "http://127.0.0.1:8080", "http://localhost:8080", "http://[::1]:8080"} {
-		r.signIn(t, "viewer", with("Origin", origin), with("Sec-Fetch-Site", "same-origin"))
+		r.signIn(t, "viewer", withHeader("Origin", origin), withHeader("Sec-Fetch-Site", "same-origin"))
 	}
 }
 
-// TestGuessing: keys that are not valid are counted by address, and valid ones go on.
-func TestGuessing(t *testing.T) {
+// The fixture allows an address three failures a minute.
+func TestInvalidKeysAreThrottledButValidOnesStillSignIn(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	for i := range 5 {
-		w := r.do(http.MethodPost, "/console/session", message("wf_test_x_y_z"), asJSON)
+		w := r.do(http.MethodPost, "/console/session", signInBody("wf_test_x_y_z"), asJSON)
 		if want := map[bool]int{true: 401, false: 429}[i < 3]; w.Code != want || (want == 429) != (w.Header().Get("Retry-After") == "60") {
-			t.Errorf("guess %d: %d", i, w.Code)
+			t.Errorf("guess %d: status %d, want %d (429 with Retry-After: 60)", i, w.Code, want)
 		}
 	}
 	r.signIn(t, "viewer")
 }
 
-// TestEnds: a session ends by each of its ends, and no other.
-func TestEnds(t *testing.T) {
+func TestSessionEndsOnTimeoutSignOutRevocationOrNewSignIn(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*rig, string){
-		"idle": func(r *rig, _ string) { r.now = r.now.Add(IdleDefault) },
-		"absolute": func(r *rig, token string) {
+	for name, end := range map[string]func(*fixture, string){
+		"idle": func(r *fixture, _ string) { r.now = r.now.Add(IdleDefault) },
+		"absolute": func(r *fixture, token string) {
 			for range AbsoluteDefault / (IdleDefault / 2) {
-				if r.call(token, there).Code != http.StatusTeapot {
-					t.Error("it ended early")
+				if r.callAPI(token, asActiveUser).Code != http.StatusTeapot {
+					t.Error("the session ended before its absolute lifetime")
 				}
 				r.now = r.now.Add(IdleDefault / 2)
 			}
 		},
-		"sign-out":    func(r *rig, token string) { r.do(http.MethodDelete, "/console/session", "", cookie(token)) },
-		"revocation":  func(r *rig, _ string) { r.dir.Swap(r.table(t, "viewer")) },
-		"new sign-in": func(r *rig, token string) { r.signIn(t, "viewer", cookie(token)) },
+		"sign-out":    func(r *fixture, token string) { r.do(http.MethodDelete, "/console/session", "", withSession(token)) },
+		"revocation":  func(r *fixture, _ string) { r.dir.Swap(r.keyTable(t, "viewer")) },
+		"new sign-in": func(r *fixture, token string) { r.signIn(t, "viewer", withSession(token)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := setup(t, "")
+			r := newFixture(t, "")
 			token, other := r.signIn(t, "viewer"), r.signIn(t, "owner")
-			if !r.lives(token) || r.call(token).Code != http.StatusTeapot {
-				t.Fatal("it never lived")
+			if !r.isSignedIn(token) || r.callAPI(token).Code != http.StatusTeapot {
+				t.Fatal("a new session was refused")
 			}
 			end(r, token)
-			if w := r.call(token); r.lives(token) || w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), `"code":"unauthenticated"`) {
-				t.Errorf("it lives on: %d %s", w.Code, w.Body)
+			if w := r.callAPI(token); r.isSignedIn(token) || w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), `"code":"unauthenticated"`) {
+				t.Errorf("response %d %s, want an ended session and 401 unauthenticated", w.Code, w.Body)
 			}
 			if name == "sign-out" || name == "revocation" || name == "new sign-in" {
-				if !r.lives(other) {
-					t.Error("another's session ended too")
+				if !r.isSignedIn(other) {
+					t.Error("another key's session ended too")
 				}
 			}
 		})
 	}
 }
 
-// TestIdle: a session lives on for whoever is there, and not for a page that refreshes
-// itself.
-func TestIdle(t *testing.T) {
+// Background requests of an open page do not count as activity.
+func TestOnlyUserActivityResetsTheIdleTimeout(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	for range 5 {
 		r.now = r.now.Add(IdleDefault - time.Second)
-		if r.call(token, there).Code != http.StatusTeapot {
-			t.Fatal("it ended while it was used")
+		if r.callAPI(token, asActiveUser).Code != http.StatusTeapot {
+			t.Fatal("an active user's session ended")
 		}
 	}
 	for range 3 {
 		r.now = r.now.Add(IdleDefault/3 - time.Second)
-		if r.call(token).Code != http.StatusTeapot {
-			t.Fatal("it ended early")
+		if r.callAPI(token).Code != http.StatusTeapot {
+			t.Fatal("the session ended before the idle timeout")
 		}
 	}
 	r.now = r.now.Add(3 * time.Second)
-	if r.call(token, there).Code != http.StatusUnauthorized {
-		t.Error("a page that nobody touched kept it alive")
+	if r.callAPI(token, asActiveUser).Code != http.StatusUnauthorized {
+		t.Error("background requests kept the session alive")
 	}
 }
 
-// TestAPI: the cookie is good for calls of the page, and for nothing else.
-func TestAPI(t *testing.T) {
+func TestSessionCookieAuthorizesOnlySameOriginConnectCalls(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
-	if w := r.call(token); w.Code != http.StatusTeapot || !slices.Equal(r.reached, []string{"/warifu.v1.S/M"}) {
-		t.Fatalf("%d, reached %v", w.Code, r.reached)
+	if w := r.callAPI(token); w.Code != http.StatusTeapot || !slices.Equal(r.apiCalls, []string{"/warifu.v1.S/M"}) {
+		t.Fatalf("status %d and API calls %v, want 418 and one call", w.Code, r.apiCalls)
 	}
-	r.reached = nil
-	version := with("Connect-Protocol-Version", "1")
-	for name, w := range map[string]int{
-		"no cookie":      r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", version).Code - http.StatusUnauthorized,
-		"a made-up one":  r.call(strings.Repeat("A", 43)).Code - http.StatusUnauthorized,
-		"no version":     r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", cookie(token), asJSON).Code - http.StatusBadRequest,
-		"GET":            r.do(http.MethodGet, "/console/api/warifu.v1.S/M", "", cookie(token), version).Code - http.StatusMethodNotAllowed,
-		"a key besides":  r.call(token, with("Authorization", "Bearer "+r.keys["owner"])).Code - http.StatusBadRequest,
-		"another site":   r.call(token, with("Sec-Fetch-Site", "cross-site")).Code - http.StatusForbidden,
-		"another origin": r.call(token, with("Origin", "https://evil.example")).Code - http.StatusForbidden,
+	r.apiCalls = nil
+	version := withHeader("Connect-Protocol-Version", "1")
+	// Each value is the actual status minus the expected one.
+	for name, statusDiff := range map[string]int{
+		"no cookie":       r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", version).Code - http.StatusUnauthorized,
+		"a forged cookie": r.callAPI(strings.Repeat("A", 43)).Code - http.StatusUnauthorized,
+		"no version":      r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", withSession(token), asJSON).Code - http.StatusBadRequest,
+		"GET":             r.do(http.MethodGet, "/console/api/warifu.v1.S/M", "", withSession(token), version).Code - http.StatusMethodNotAllowed,
+		"a key as well":   r.callAPI(token, withHeader("Authorization", "Bearer "+r.keys["owner"])).Code - http.StatusBadRequest,
+		"another site":    r.callAPI(token, withHeader("Sec-Fetch-Site", "cross-site")).Code - http.StatusForbidden,
+		"another origin":  r.callAPI(token, withHeader("Origin", "https://evil.example")).Code - http.StatusForbidden,
 	} {
-		if w != 0 {
-			t.Errorf("%s: off by %d", name, w)
+		if statusDiff != 0 {
+			t.Errorf("%s: the status differs from the expected one by %d", name, statusDiff)
 		}
 	}
-	if len(r.reached) > 0 {
-		t.Errorf("the API was reached: %v", r.reached)
+	if len(r.apiCalls) > 0 {
+		t.Errorf("the API was reached: %v", r.apiCalls)
 	}
-	if got := r.do(http.MethodPut, "/console/session", "", cookie(token)).Code; got != http.StatusMethodNotAllowed {
-		t.Errorf("PUT: %d", got)
+	if got := r.do(http.MethodPut, "/console/session", "", withSession(token)).Code; got != http.StatusMethodNotAllowed {
+		t.Errorf("PUT of the session: status %d, want 405", got)
 	}
 }
 
-func TestRoles(t *testing.T) {
+func TestRoleFollowsFromScopesAndNeedsRead(t *testing.T) {
 	t.Parallel()
 	want := map[string]string{"claimer": "", "viewer": "viewer", "decider": "", "operator": "operator", "owner": "tenant admin"}
-	for name, s := range scopes {
+	for name, s := range scopesByKeyName {
 		if got := roleOf(s); got != want[name] {
-			t.Errorf("%s is %q", name, got)
+			t.Errorf("role of key %s = %q, want %q", name, got, want[name])
 		}
 	}
 }

@@ -19,167 +19,158 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestSharedSessions: who has signed in at one server is signed in at all, and who has
-// signed out at one is so at all within the time in which sessions are looked up.
-func TestSharedSessions(t *testing.T) {
+// A sign-out reaches the other servers within reloadEvery.
+func TestSignInAndSignOutApplyOnEveryServer(t *testing.T) {
 	t.Parallel()
-	a := setup(t, "")
-	b := a.second(t)
+	a := newFixture(t, "")
+	b := a.anotherServer(t)
 	token := a.signIn(t, "viewer")
-	if !b.lives(token) || b.call(token).Code != http.StatusTeapot {
+	if !b.isSignedIn(token) || b.callAPI(token).Code != http.StatusTeapot {
 		t.Fatal("the other server does not know the session")
 	}
-	if w := a.do(http.MethodDelete, "/console/session", "", cookie(token)); w.Code != http.StatusNoContent || a.lives(token) {
-		t.Fatalf("%d", w.Code)
+	if w := a.do(http.MethodDelete, "/console/session", "", withSession(token)); w.Code != http.StatusNoContent || a.isSignedIn(token) {
+		t.Fatalf("sign-out: status %d, want 204 and an ended session", w.Code)
 	}
 	a.now = a.now.Add(reloadEvery)
-	if b.call(token, there).Code != http.StatusUnauthorized || b.lives(token) {
-		t.Error("it lives on at the other server")
+	if b.callAPI(token, asActiveUser).Code != http.StatusUnauthorized || b.isSignedIn(token) {
+		t.Error("the other server still accepts the session")
 	}
-	if a.call(token, there).Code != http.StatusUnauthorized {
-		t.Error("whoever was there at the other server has brought it back")
+	if a.callAPI(token, asActiveUser).Code != http.StatusUnauthorized {
+		t.Error("activity on the other server revived the session")
 	}
 }
 
-// TestRestart: a server that starts anew knows who was signed in, and when that began.
-func TestRestart(t *testing.T) {
+func TestSessionAndItsAbsoluteLifetimeSurviveRestarts(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	for end := r.now.Add(AbsoluteDefault); ; {
-		r = r.second(t)
+		r = r.anotherServer(t)
 		live := r.now.Before(end)
-		if got := r.call(token, there).Code == http.StatusTeapot; got != live {
-			t.Fatalf("%v before its end it lives: %v", end.Sub(r.now), got)
+		if got := r.callAPI(token, asActiveUser).Code == http.StatusTeapot; got != live {
+			t.Fatalf("%v before its end: session accepted = %v, want %v", end.Sub(r.now), got, live)
 		}
 		if !live {
 			return
 		}
-		r.call(token, there) // the first look renews nothing
+		r.callAPI(token, asActiveUser) // a server's first lookup does not renew the session
 		r.now = r.now.Add(min(IdleDefault-time.Second, end.Sub(r.now)))
 	}
 }
 
-// TestLookUps: a page that asks all the time costs the store a read now and then.
-func TestLookUps(t *testing.T) {
+func TestFrequentCallsRarelyReachTheSessionStore(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	r.notes.reads.Store(0)
 	r.notes.writes.Store(0)
 	for range 120 {
 		r.now = r.now.Add(time.Second)
-		r.call(token, there)
-		r.call(token)
+		r.callAPI(token, asActiveUser)
+		r.callAPI(token)
 	}
 	reads, writes := r.notes.reads.Load(), r.notes.writes.Load()
 	if reads > 120/5 || writes > 2 || reads == 0 || writes == 0 {
-		t.Errorf("%d reads and %d writes in two minutes", reads, writes)
+		t.Errorf("%d reads and %d writes in two minutes, want 1-24 and 1-2", reads, writes)
 	}
 }
 
-// TestSessionsInAnOutage: who is signed in stays so for a while, and finds out that
-// nobody else can be told anything.
-func TestSessionsInAnOutage(t *testing.T) {
+// After outageMax, every session operation returns 503 until the store recovers.
+func TestCachedSessionSurvivesAShortStoreOutage(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	r.notes.down.Store(true)
-	began := r.now
-	for r.now = began; r.now.Sub(began) < outageMax; r.now = r.now.Add(time.Second) {
-		if w := r.call(token, there); w.Code != http.StatusTeapot {
-			t.Fatalf("after %v: %d", r.now.Sub(began), w.Code)
+	start := r.now
+	for r.now = start; r.now.Sub(start) < outageMax; r.now = r.now.Add(time.Second) {
+		if w := r.callAPI(token, asActiveUser); w.Code != http.StatusTeapot {
+			t.Fatalf("%v into the outage: status %d, want 418 from the API", r.now.Sub(start), w.Code)
 		}
 	}
 	if n := r.notes.reads.Load() + r.notes.writes.Load(); n > 5*int64(outageMax/reloadEvery)/4 {
-		t.Errorf("the store was asked %d times", n)
+		t.Errorf("%d store calls, want about one per reloadEvery", n)
 	}
-	r.now = began.Add(outageMax + reloadEvery)
-	r.call(token)
-	asked := r.notes.reads.Load() + r.notes.writes.Load()
+	r.now = start.Add(outageMax + reloadEvery)
+	r.callAPI(token)
+	storeCalls := r.notes.reads.Load() + r.notes.writes.Load()
 	for range 20 {
-		r.call(token)
+		r.callAPI(token)
 	}
-	if n := r.notes.reads.Load() + r.notes.writes.Load() - asked; n > 1 {
-		t.Errorf("when the outage is long the store is asked %d times at once", n)
+	if n := r.notes.reads.Load() + r.notes.writes.Load() - storeCalls; n > 1 {
+		t.Errorf("after outageMax, 20 calls caused %d store calls, want at most 1", n)
 	}
-	for name, w := range map[string]int{
-		"a call":      r.call(token).Code,
-		"the session": r.do(http.MethodGet, "/console/session", "", cookie(token)).Code,
-		"a sign-in":   r.do(http.MethodPost, "/console/session", message(r.keys["owner"]), asJSON).Code,
-		"a sign-out":  r.do(http.MethodDelete, "/console/session", "", cookie(token)).Code,
+	for name, status := range map[string]int{
+		"a call":      r.callAPI(token).Code,
+		"the session": r.do(http.MethodGet, "/console/session", "", withSession(token)).Code,
+		"a sign-in":   r.do(http.MethodPost, "/console/session", signInBody(r.keys["owner"]), asJSON).Code,
+		"a sign-out":  r.do(http.MethodDelete, "/console/session", "", withSession(token)).Code,
 	} {
-		if w != http.StatusServiceUnavailable {
-			t.Errorf("%s: %d", name, w)
+		if status != http.StatusServiceUnavailable {
+			t.Errorf("%s: status %d, want 503", name, status)
 		}
 	}
-	other := r.second(t)
-	if w := other.call(token); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"code":"unavailable"`) || w.Header().Get("Retry-After") == "" {
-		t.Errorf("a server that does not know the session: %d %s", w.Code, w.Body)
+	other := r.anotherServer(t)
+	if w := other.callAPI(token); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"code":"unavailable"`) || w.Header().Get("Retry-After") == "" {
+		t.Errorf("a server without the cached session: %d %s, want 503 unavailable with Retry-After", w.Code, w.Body)
 	}
 	r.notes.down.Store(false)
-	if !other.lives(token) {
-		t.Error("when the store is back it is over")
+	if !other.isSignedIn(token) {
+		t.Error("the session did not resume after the outage")
 	}
 }
 
-// TestABrokenStoreIsNoOutage: only while the store cannot be asked goes anybody by what
-// was known.
-func TestABrokenStoreIsNoOutage(t *testing.T) {
+func TestCorruptStoreGetsNoOutageGracePeriod(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	r.now = r.now.Add(reloadEvery)
 	r.notes.broken.Store(true)
-	if got := r.call(token).Code; got != http.StatusServiceUnavailable {
-		t.Errorf("%d", got)
+	if got := r.callAPI(token).Code; got != http.StatusServiceUnavailable {
+		t.Errorf("status %d, want 503", got)
 	}
 }
 
-// TestAnOutageLengthensNothing: what ends meanwhile ends.
-func TestAnOutageLengthensNothing(t *testing.T) {
+func TestOutageDoesNotExtendTheIdleTimeout(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
 	r.now = r.now.Add(IdleDefault - time.Minute)
-	r.call(token)
+	r.callAPI(token)
 	r.notes.down.Store(true)
 	r.now = r.now.Add(time.Minute - time.Second)
-	if r.call(token, there).Code != http.StatusTeapot {
-		t.Fatal("it ended early")
+	if r.callAPI(token, asActiveUser).Code != http.StatusTeapot {
+		t.Fatal("the session ended before the idle timeout")
 	}
 	r.now = r.now.Add(time.Second)
-	if got := r.call(token, there).Code; got != http.StatusServiceUnavailable {
-		t.Errorf("it goes on: %d", got)
+	if got := r.callAPI(token, asActiveUser).Code; got != http.StatusServiceUnavailable {
+		t.Errorf("at the idle timeout: status %d, want 503", got)
 	}
 }
 
-// TestSessionsOfAKeyAreBounded: beyond the bound the one that ends first is over.
-func TestSessionsOfAKeyAreBounded(t *testing.T) {
+func TestSignInBeyondTheLimitEvictsTheSessionExpiringFirst(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	var tokens []string
 	for range sessionsPerUserMax {
 		tokens = append(tokens, r.signIn(t, "viewer"))
 		r.now = r.now.Add(time.Second)
 	}
 	r.now = r.now.Add(renewEvery)
-	if r.call(tokens[0], there).Code != http.StatusTeapot { // now the second one ends first
-		t.Fatal("within the bound one ended")
+	if r.callAPI(tokens[0], asActiveUser).Code != http.StatusTeapot { // now the second one expires first
+		t.Fatal("a session within the limit was evicted")
 	}
 	other := r.signIn(t, "owner")
 	tokens = append(tokens, r.signIn(t, "viewer"))
 	r.now = r.now.Add(reloadEvery)
 	for i, token := range append(tokens, other) {
-		if lives := r.lives(token); lives != (i != 1) {
-			t.Errorf("session %d lives: %v", i, lives)
+		if signedIn := r.isSignedIn(token); signedIn != (i != 1) {
+			t.Errorf("session %d: signed in = %v, want only session 1 evicted", i, signedIn)
 		}
 	}
 }
 
-// TestSessionsInTheWay: nobody ends the sessions of another before their key has as many
-// as can be counted.
-func TestSessionsInTheWay(t *testing.T) {
+// Ann signs in. Each row has the existing sessions of her key.
+func TestOtherUsersSessionsAreEvictedOnlyAtTheKeysLimit(t *testing.T) {
 	t.Parallel()
 	notes := func(n int, person string) (all []registry.Note) {
 		doc, err := json.Marshal(sessionRecord{Owner: session.Owner{Person: person}})
@@ -192,78 +183,74 @@ func TestSessionsInTheWay(t *testing.T) {
 		return all
 	}
 	for name, row := range map[string]struct {
-		of   []registry.Note
-		want []string
+		existing []registry.Note
+		want     []string
 	}{
-		"nobody's":         {nil, nil},
-		"room for one":     {notes(sessionsPerUserMax-1, "ann"), nil},
-		"as many as may":   {notes(sessionsPerUserMax, "ann"), []string{"ann0"}},
-		"too many":         {notes(sessionsPerUserMax+1, "ann"), []string{"ann1", "ann0"}},
-		"others'":          {notes(sessionsPerKeyMax-1, "bob"), nil},
-		"all of others":    {notes(sessionsPerKeyMax, "bob"), []string{"bob0"}},
-		"whoever has read": {append(notes(3, ""), registry.Note{Name: "x", Doc: []byte("{")}), nil},
+		"no sessions":                    {nil, nil},
+		"ann below her limit":            {notes(sessionsPerUserMax-1, "ann"), nil},
+		"ann at her limit":               {notes(sessionsPerUserMax, "ann"), []string{"ann0"}},
+		"ann above her limit":            {notes(sessionsPerUserMax+1, "ann"), []string{"ann1", "ann0"}},
+		"key below its limit":            {notes(sessionsPerKeyMax-1, "bob"), nil},
+		"key at its limit":               {notes(sessionsPerKeyMax, "bob"), []string{"bob0"}},
+		"anonymous and corrupt sessions": {append(notes(3, ""), registry.Note{Name: "x", Doc: []byte("{")}), nil},
 	} {
-		if got := sessionsToEvict(row.of, "ann"); !slices.Equal(got, row.want) {
-			t.Errorf("%s: %q, not %q", name, got, row.want)
+		if got := sessionsToEvict(row.existing, "ann"); !slices.Equal(got, row.want) {
+			t.Errorf("%s: evicted %q, want %q", name, got, row.want)
 		}
 	}
 }
 
-// TestStrangers: who makes tokens up costs the store nothing, and nobody suffers for it;
-// and a key that signs in all the time is told to stop.
-func TestStrangers(t *testing.T) {
+func TestForgedTokensNeverReachTheStoreOrBlockValidOnes(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	good := []string{r.signIn(t, "viewer"), r.signIn(t, "viewer")}
-	r = r.second(t)
+	r = r.anotherServer(t)
 	r.notes.reads.Store(0)
 	r.notes.writes.Store(0)
 	for range 3 * interceptor.FailuresPerMinute {
-		made := r.ids["viewer"].ID + "." + base64.RawURLEncoding.EncodeToString(random(t, tokenBytes))
-		if r.call(made).Code != http.StatusUnauthorized || r.lives(made) {
-			t.Fatal("a token that was made up is let in")
+		forged := r.keyRows["viewer"].ID + "." + base64.RawURLEncoding.EncodeToString(randomBytes(t, tokenBytes))
+		if r.callAPI(forged).Code != http.StatusUnauthorized || r.isSignedIn(forged) {
+			t.Fatal("a forged token was accepted")
 		}
-		if r.do(http.MethodDelete, "/console/session", "", cookie(made)).Code != http.StatusNoContent {
-			t.Fatal("signing out of nothing fails")
+		if r.do(http.MethodDelete, "/console/session", "", withSession(forged)).Code != http.StatusNoContent {
+			t.Fatal("signing out with a forged token did not return 204")
 		}
 	}
 	if reads, writes := r.notes.reads.Load(), r.notes.writes.Load(); reads+writes != 0 {
-		t.Errorf("%d reads, %d writes", reads, writes)
+		t.Errorf("%d store reads and %d writes, want none", reads, writes)
 	}
 	for _, token := range good {
-		if r.call(token).Code != http.StatusTeapot {
-			t.Error("a session that this server has not seen suffers for it")
+		if r.callAPI(token).Code != http.StatusTeapot {
+			t.Error("a valid session was refused after the forged ones")
 		}
 	}
 }
 
-// TestManySessions: any number of people come by one address, to a server that has seen
-// none of them.
-func TestManySessions(t *testing.T) {
+// The server has none of the sessions cached.
+func TestManyValidSessionsFromOneAddressAreNotThrottled(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	var tokens []string
 	for _, name := range []string{"viewer", "owner", "operator"} {
 		for range signInsPerMinuteMax {
 			tokens = append(tokens, r.signIn(t, name))
 		}
 	}
-	r = r.second(t)
+	r = r.anotherServer(t)
 	for i, token := range tokens {
-		if r.call(token).Code != http.StatusTeapot {
+		if r.callAPI(token).Code != http.StatusTeapot {
 			t.Fatalf("session %d of %d is refused", i, len(tokens))
 		}
 	}
 }
 
-// TestTooManySignIns: a key that signs in all the time is told to stop, and others go on.
-func TestTooManySignIns(t *testing.T) {
+func TestSignInsAreRateLimitedPerKey(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	for i := range signInsPerMinuteMax + 1 {
 		want := map[bool]int{true: http.StatusOK, false: http.StatusTooManyRequests}[i < signInsPerMinuteMax]
-		if got := r.do(http.MethodPost, "/console/session", message(r.keys["viewer"]), asJSON).Code; got != want {
-			t.Fatalf("sign-in %d: %d", i, got)
+		if got := r.do(http.MethodPost, "/console/session", signInBody(r.keys["viewer"]), asJSON).Code; got != want {
+			t.Fatalf("sign-in %d: status %d, want %d", i, got, want)
 		}
 	}
 	r.signIn(t, "owner")
@@ -271,59 +258,58 @@ func TestTooManySignIns(t *testing.T) {
 	r.signIn(t, "viewer")
 }
 
-// TestWhoHangsUp: a caller that goes away is no outage, and ends nothing.
-func TestWhoHangsUp(t *testing.T) {
+// If it did, the server would accept the signed-out session from its cache, or return 503.
+func TestCanceledRequestDoesNotCountAsAStoreOutage(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	token := r.signIn(t, "viewer")
-	gone := func(q *http.Request) {
+	canceled := func(q *http.Request) {
 		ctx, cancel := context.WithCancel(q.Context())
 		cancel()
 		*q = *q.WithContext(ctx)
 	}
 	r.now = r.now.Add(reloadEvery)
-	r.do(http.MethodDelete, "/console/session", "", cookie(token))
-	other := r.second(t)
-	for _, s := range []*rig{r, other} {
-		if got := s.call(token, gone, there).Code; got != http.StatusUnauthorized {
-			t.Errorf("%d", got)
+	r.do(http.MethodDelete, "/console/session", "", withSession(token))
+	other := r.anotherServer(t)
+	for _, s := range []*fixture{r, other} {
+		if got := s.callAPI(token, canceled, asActiveUser).Code; got != http.StatusUnauthorized {
+			t.Errorf("status %d, want 401", got)
 		}
 	}
 }
 
-// TestTokens: what no server has made is no token, whatever it holds.
-func TestTokens(t *testing.T) {
+func TestOnlyUnmodifiedServerIssuedTokensParse(t *testing.T) {
 	t.Parallel()
 	keys := secrets(func(keyID, use string) ([]byte, bool) { return []byte(keyID + use), keyID != "unknown" })
-	id := random(t, sessionIDBytes)
+	id := randomBytes(t, sessionIDBytes)
 	for _, keyID := range []string{"k", "k.with.dots", "-"} {
-		made, cookie, ok := keys.newToken(keyID, id)
-		read, good := keys.parseToken(cookie)
-		if !ok || !good || read.name != made.name || read.sum != made.sum || read.keyID != keyID || !bytes.Equal(read.session, id) {
-			t.Fatalf("%q: %+v, %+v", keyID, made, read)
+		issued, cookie, ok := keys.newToken(keyID, id)
+		parsed, good := keys.parseToken(cookie)
+		if !ok || !good || parsed.name != issued.name || parsed.sum != issued.sum || parsed.keyID != keyID || !bytes.Equal(parsed.session, id) {
+			t.Fatalf("key %q: issued %+v, parsed %+v; want them equal", keyID, issued, parsed)
 		}
-		if err := registry.CheckNoteName(read.name); err != nil || strings.Contains(read.name, cookie[len(cookie)-40:]) {
-			t.Errorf("%q: %v", read.name, err)
+		if err := registry.CheckNoteName(parsed.name); err != nil || strings.Contains(parsed.name, cookie[len(cookie)-40:]) {
+			t.Errorf("note name %q (error %v), want a valid name without the token's secret", parsed.name, err)
 		}
 		for i := range len(cookie) {
 			changed := []byte(cookie)
 			changed[i] ^= 1
 			if _, good := keys.parseToken(string(changed)); good {
-				t.Errorf("changed at %d it is good", i)
+				t.Errorf("a token with character %d changed was accepted", i)
 			}
 		}
 		for _, bad := range []string{"", ".", cookie + "A", cookie[1:], cookie[:len(cookie)-1], "l" + cookie, "é" + cookie, " " + cookie, cookie + "="} {
 			if _, good := keys.parseToken(bad); good {
-				t.Errorf("%q is good", bad)
+				t.Errorf("the malformed token %q was accepted", bad)
 			}
 		}
 	}
 	if _, _, ok := keys.newToken("unknown", id); ok {
-		t.Error("there are tokens of no key")
+		t.Error("a token was issued for an unknown key")
 	}
 }
 
-func random(t *testing.T, n int) []byte {
+func randomBytes(t *testing.T, n int) []byte {
 	t.Helper()
 	raw := make([]byte, n)
 	if _, err := rand.Read(raw); err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// built is a page as the build leaves it.
-var built = fstest.MapFS{
+// builtFiles imitates the output of the web app's build.
+var builtFiles = fstest.MapFS{
 	"index.html": {Data: []byte(`<!doctype html><meta name="csp-nonce" content="{{.Nonce}}"><meta name="warifu-base" content="{{.Base}}">` +
 		`<script src="./theme.js"></script><script type="module" src="./assets/index-abc.js"></script>`)},
 	"theme.js":            {Data: []byte("theme")},
@@ -26,47 +26,48 @@ var built = fstest.MapFS{
 	"assets/index-abc.js": {Data: []byte("app")},
 }
 
-// rig is a console with a key for each role, before an API that says what reached it.
-type rig struct {
-	*around
+// fixture is a console with an API key for each role. Its stub API records the path of each
+// call that reaches it, and responds with 418.
+type fixture struct {
+	*sharedState
 	console *Console
 }
 
-// around is what servers share.
-type around struct {
-	notes   *faultyNotes
-	dir     *tenant.Directory
-	keys    map[string]string // by name
-	ids     map[string]tenant.Key
-	now     time.Time
-	reached []string
+// sharedState is what all servers of a test share.
+type sharedState struct {
+	notes    *faultyNotes
+	dir      *tenant.Directory
+	keys     map[string]string // by name
+	keyRows  map[string]tenant.Key
+	now      time.Time
+	apiCalls []string
 }
 
-var scopes = map[string]tenant.Scope{
+var scopesByKeyName = map[string]tenant.Scope{
 	"claimer": tenant.ScopeClaim,
 	"viewer":  tenant.ScopeRead,
 	"decider": tenant.ScopeResolve,
-	// What a newcomer is given.
+	// The default scopes of a new key.
 	"operator": tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve,
 	"owner":    tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant,
 }
 
-func setup(t *testing.T, public string) *rig {
+func newFixture(t *testing.T, publicPath string) *fixture {
 	t.Helper()
-	r := &rig{around: &around{keys: map[string]string{}, ids: map[string]tenant.Key{}, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}
-	for name, s := range scopes {
+	r := &fixture{sharedState: &sharedState{keys: map[string]string{}, keyRows: map[string]tenant.Key{}, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}
+	for name, s := range scopesByKeyName {
 		text, key := tenant.NewKey("test")
 		key.Scopes = s
-		r.keys[name], r.ids[name] = text, key
+		r.keys[name], r.keyRows[name] = text, key
 	}
-	r.dir = tenant.NewDirectory(r.table(t))
+	r.dir = tenant.NewDirectory(r.keyTable(t))
 	clock := func() time.Time { return r.now }
 	r.notes = &faultyNotes{model: storagetest.NewRegistryModel(clock)}
 	var err error
 	r.console, err = New(Config{
-		Files: built, PublicPath: public, Directory: r.dir, Throttle: interceptor.NewThrottle(3), Version: "v1", Notes: r.notes, Clock: clock,
+		Files: builtFiles, PublicPath: publicPath, Directory: r.dir, Throttle: interceptor.NewThrottle(3), Version: "v1", Notes: r.notes, Clock: clock,
 		API: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			r.reached = append(r.reached, q.URL.Path)
+			r.apiCalls = append(r.apiCalls, q.URL.Path)
 			w.WriteHeader(http.StatusTeapot)
 		}),
 	})
@@ -76,13 +77,13 @@ func setup(t *testing.T, public string) *rig {
 	return r
 }
 
-// faultyNotes count what they are asked, and fail when a test says so.
+// faultyNotes is the session store. It counts calls, and fails as unavailable (down) or corrupt (broken).
 type faultyNotes struct {
 	model         *storagetest.RegistryModel
 	reads, writes atomic.Int64
 	down, broken  atomic.Bool
-	// before is called when a note is about to be swapped.
-	before func()
+	// beforeSwap runs just before a note is swapped.
+	beforeSwap func()
 }
 
 func (f *faultyNotes) count(ctx context.Context, n *atomic.Int64) error {
@@ -103,8 +104,8 @@ func (f *faultyNotes) SwapNote(ctx context.Context, name string, was, doc []byte
 	if err := f.count(ctx, &f.writes); err != nil {
 		return false, err
 	}
-	if f.before != nil {
-		f.before()
+	if f.beforeSwap != nil {
+		f.beforeSwap()
 	}
 	return f.model.SwapNote(ctx, name, was, doc, ttl)
 }
@@ -137,8 +138,8 @@ func (f *faultyNotes) Notes(ctx context.Context, prefix string) (registry.Notes,
 	return f.model.Notes(ctx, prefix)
 }
 
-// second is another server beside the first, with the same store and keys.
-func (r *rig) second(t *testing.T, change ...func(*Config)) *rig {
+// anotherServer starts a console that shares the store, the keys and the clock.
+func (r *fixture) anotherServer(t *testing.T, change ...func(*Config)) *fixture {
 	t.Helper()
 	cfg := r.console.Config
 	for _, c := range change {
@@ -148,15 +149,15 @@ func (r *rig) second(t *testing.T, change ...func(*Config)) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rig{around: r.around, console: c}
+	return &fixture{sharedState: r.sharedState, console: c}
 }
 
-// table has all keys but those of these names.
-func (r *rig) table(t *testing.T, without ...string) *tenant.Table {
+// keyTable returns a table of all keys, in which the named ones are revoked.
+func (r *fixture) keyTable(t *testing.T, revoked ...string) *tenant.Table {
 	t.Helper()
 	var keys []tenant.Key
-	for name, key := range r.ids {
-		key.Revoked = strings.Contains(strings.Join(without, " "), name)
+	for name, key := range r.keyRows {
+		key.Revoked = strings.Contains(strings.Join(revoked, " "), name)
 		keys = append(keys, key)
 	}
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "shop", Keys: keys}})
@@ -166,18 +167,18 @@ func (r *rig) table(t *testing.T, without ...string) *tenant.Table {
 	return table
 }
 
-// asked is a request that is made up by options.
-type asked func(*http.Request)
+// requestOption modifies a test request.
+type requestOption func(*http.Request)
 
-func with(name, value string) asked {
+func withHeader(name, value string) requestOption {
 	return func(q *http.Request) { q.Header.Set(name, value) }
 }
 
-func cookie(token string) asked {
+func withSession(token string) requestOption {
 	return func(q *http.Request) { q.AddCookie(&http.Cookie{Name: cookieName, Value: token}) }
 }
 
-func (r *rig) do(method, path, body string, opts ...asked) *httptest.ResponseRecorder {
+func (r *fixture) do(method, path, body string, opts ...requestOption) *httptest.ResponseRecorder {
 	q := httptest.NewRequest(method, "http://console.example"+path, strings.NewReader(body))
 	for _, opt := range opts {
 		opt(q)
@@ -188,23 +189,23 @@ func (r *rig) do(method, path, body string, opts ...asked) *httptest.ResponseRec
 }
 
 var (
-	asJSON = with("Content-Type", "application/json")
-	there  = with(activeHeader, "1")
+	asJSON       = withHeader("Content-Type", "application/json")
+	asActiveUser = withHeader(activeHeader, "1")
 )
 
-func message(key string) string { return `{"key":"` + key + `"}` }
+func signInBody(key string) string { return `{"key":"` + key + `"}` }
 
 // signIn returns the token of a session.
-func (r *rig) signIn(t *testing.T, name string, opts ...asked) string {
+func (r *fixture) signIn(t *testing.T, name string, opts ...requestOption) string {
 	t.Helper()
-	w := r.do(http.MethodPost, "/console/session", message(r.keys[name]), append(opts, asJSON)...)
+	w := r.do(http.MethodPost, "/console/session", signInBody(r.keys[name]), append(opts, asJSON)...)
 	if w.Code != http.StatusOK {
-		t.Fatalf("%s: %d %s", name, w.Code, w.Body)
+		t.Fatalf("sign-in as %s: %d %s, want 200", name, w.Code, w.Body)
 	}
-	return cookieOf(t, w)
+	return sessionCookie(t, w)
 }
 
-func cookieOf(t *testing.T, w *httptest.ResponseRecorder) string {
+func sessionCookie(t *testing.T, w *httptest.ResponseRecorder) string {
 	t.Helper()
 	for _, c := range w.Result().Cookies() {
 		if c.Name == cookieName {
@@ -215,12 +216,12 @@ func cookieOf(t *testing.T, w *httptest.ResponseRecorder) string {
 	return ""
 }
 
-// lives reports whether a session is one.
-func (r *rig) lives(token string) bool {
-	return r.do(http.MethodGet, "/console/session", "", cookie(token)).Code == http.StatusOK
+// isSignedIn reports whether the console accepts the session token.
+func (r *fixture) isSignedIn(token string) bool {
+	return r.do(http.MethodGet, "/console/session", "", withSession(token)).Code == http.StatusOK
 }
 
-// call is a call of the API as the page makes it.
-func (r *rig) call(token string, opts ...asked) *httptest.ResponseRecorder {
-	return r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", append([]asked{cookie(token), asJSON, with("Connect-Protocol-Version", "1")}, opts...)...)
+// callAPI calls the API as the web app does. Status 418 means that the call reached the API.
+func (r *fixture) callAPI(token string, opts ...requestOption) *httptest.ResponseRecorder {
+	return r.do(http.MethodPost, "/console/api/warifu.v1.S/M", "{}", append([]requestOption{withSession(token), asJSON, withHeader("Connect-Protocol-Version", "1")}, opts...)...)
 }

@@ -9,9 +9,10 @@ import (
 	"time"
 )
 
+// Four tabs start a sign-on with the longest deep link. The oldest one's state is dropped.
 func TestThreeTabsCanSignOnAtOnce(t *testing.T) {
 	t.Parallel()
-	e := emulate(t, entraSpec())
+	e := newEmulator(t, entraSpec())
 	jar := map[string]*http.Cookie{}
 	browse := func(path string) *httptest.ResponseRecorder {
 		w := e.do(http.MethodGet, path, "", func(q *http.Request) {

@@ -6,37 +6,36 @@ import (
 	"time"
 )
 
-// TestSealedSignOn: whichever server has the secret can go on with it, for its time, and
-// nobody can make one up.
-func TestSealedSignOn(t *testing.T) {
+// Any server that has the secret can continue a sign-on, even if its clock is slightly behind.
+func TestSignOnStateOpensOnlyUnmodifiedInTimeWithItsSecret(t *testing.T) {
 	t.Parallel()
-	box, now := func(secret string) sealer {
+	sealerFor, now := func(secret string) sealer {
 		s, err := newSealer(secret, sealsState)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return s
 	}, time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	p := newSignOnState(now, "before")
-	cookie, err := box("s").seal(p)
-	if err != nil || strings.Contains(cookie, p.Verifier) {
-		t.Fatal(cookie, err)
+	state := newSignOnState(now, "before")
+	cookie, err := sealerFor("s").seal(state)
+	if err != nil || strings.Contains(cookie, state.Verifier) {
+		t.Fatalf("seal = %q, %v; want a cookie that hides the verifier", cookie, err)
 	}
 	for after, want := range map[time.Duration]bool{
 		0: true, -time.Minute: true, signOnTimeout - 1: true, signOnTimeout: false, -signOnTimeout: false,
 	} {
-		if got, err := box("s").open(cookie, now.Add(after)); (err == nil && got == p) != want {
-			t.Errorf("after %v: %+v, %v", after, got, err)
+		if got, err := sealerFor("s").open(cookie, now.Add(after)); (err == nil && got == state) != want {
+			t.Errorf("after %v: open = %+v, %v; want success = %v", after, got, err, want)
 		}
 	}
-	if _, err := box("t").open(cookie, now); err == nil {
-		t.Error("another secret opens it")
+	if _, err := sealerFor("t").open(cookie, now); err == nil {
+		t.Error("the cookie opens with another secret")
 	}
 	for i := range len(cookie) {
 		changed := []byte(cookie)
 		changed[i] ^= 1
-		if got, err := box("s").open(string(changed), now); err == nil && got != p { // the last character has bits of no byte
-			t.Fatalf("changed at %d: %+v", i, got)
+		if got, err := sealerFor("s").open(string(changed), now); err == nil && got != state { // the last base64 character has unused bits
+			t.Fatalf("with character %d changed, the cookie opens to a different state: %+v", i, got)
 		}
 	}
 }

@@ -9,20 +9,19 @@ import (
 	"testing/fstest"
 )
 
-var html = with("Accept", "text/html,application/xhtml+xml")
+var acceptHTML = withHeader("Accept", "text/html,application/xhtml+xml")
 
-// TestPage: the page has a nonce of its own each time, which its policy names, and
-// finds its files below whatever path browsers see.
-func TestPage(t *testing.T) {
+// The page must also link its files under the public path, and not reflect the URL.
+func TestPageHasAFreshNonceAndAStrictContentPolicy(t *testing.T) {
 	t.Parallel()
 	nonces := map[string]bool{}
 	for _, public := range []string{"", "/warifu", "/a/b.c"} {
-		r := setup(t, public)
+		r := newFixture(t, public)
 		for _, path := range []string{"/console/", "/console/claims", "/console/claims/deep?open=%3Cscript%3E"} {
-			w := r.do(http.MethodGet, path, "", html)
+			w := r.do(http.MethodGet, path, "", acceptHTML)
 			body := w.Body.String()
 			if w.Code != http.StatusOK || !strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") || w.Header().Get("Cache-Control") != "no-store" {
-				t.Fatalf("%s: %d %v", path, w.Code, w.Header())
+				t.Fatalf("%s: response %d %v, want 200 with HTML and no-store", path, w.Code, w.Header())
 			}
 			nonce := regexp.MustCompile(`csp-nonce" content="([A-Za-z0-9_-]{22})"`).FindStringSubmatch(body)
 			if nonce == nil || nonces[nonce[1]] {
@@ -36,28 +35,27 @@ func TestPage(t *testing.T) {
 				}
 			}
 			if strings.Contains(policy, "unsafe") {
-				t.Errorf("the policy: %s", policy)
+				t.Errorf("the policy allows something unsafe: %s", policy)
 			}
 			for _, want := range []string{`src="` + public + `/console/assets/index-abc.js"`, `src="` + public + `/console/theme.js"`, `content="` + public + `/console/"`} {
 				if !strings.Contains(body, want) {
-					t.Errorf("below %q the page lacks %s:\n%s", public, want, body)
+					t.Errorf("with public path %q the page lacks %s:\n%s", public, want, body)
 				}
 			}
 			if strings.Contains(body, "script>\"") || strings.Contains(body, "%3C") {
-				t.Errorf("the address is in the page: %s", body)
+				t.Errorf("the page reflects the request URL: %s", body)
 			}
 		}
 	}
 }
 
-// TestFiles: what is a file is served as one, and nothing else is.
-func TestFiles(t *testing.T) {
+func TestPathsGetTheRightStatusContentTypeAndCaching(t *testing.T) {
 	t.Parallel()
-	r := setup(t, "")
+	r := newFixture(t, "")
 	for _, row := range []struct {
 		method, path, accept string
 		code                 int
-		kind, cache          string
+		contentType, cache   string
 	}{
 		{http.MethodGet, "/console/assets/index-abc.js", "*/*", 200, "text/javascript", "public, max-age=31536000, immutable"},
 		{http.MethodGet, "/console/theme.js", "*/*", 200, "text/javascript", "no-cache"},
@@ -74,28 +72,27 @@ func TestFiles(t *testing.T) {
 		{http.MethodGet, "/console/%2e%2e/%2e%2e/etc/passwd", "application/json", 406, "", ""},
 		{http.MethodGet, "/console/assets/%2e%2e/%2e%2e/%2e%2e/etc/passwd", "application/json", 406, "", ""},
 	} {
-		w := r.do(row.method, row.path, "", with("Accept", row.accept))
-		if w.Code != row.code || !strings.HasPrefix(w.Header().Get("Content-Type"), row.kind) || row.cache != "" && w.Header().Get("Cache-Control") != row.cache {
-			t.Errorf("%s %s: %d %v", row.method, row.path, w.Code, w.Header())
+		w := r.do(row.method, row.path, "", withHeader("Accept", row.accept))
+		if w.Code != row.code || !strings.HasPrefix(w.Header().Get("Content-Type"), row.contentType) || row.cache != "" && w.Header().Get("Cache-Control") != row.cache {
+			t.Errorf("%s %s: response %d %v, want %d, type %q, cache %q", row.method, row.path, w.Code, w.Header(), row.code, row.contentType, row.cache)
 		}
 	}
 }
 
-// TestUnbuilt: a page without a place for its nonce is refused at the start.
-func TestUnbuilt(t *testing.T) {
+func TestInvalidPageTemplateIsRejectedAtStartup(t *testing.T) {
 	t.Parallel()
 	for name, files := range map[string]fs.FS{
 		"no page": fstest.MapFS{}, "no nonce": fstest.MapFS{"index.html": {Data: []byte("{{.Base}}")}},
-		"no template": fstest.MapFS{"index.html": {Data: []byte("{{.Base}} {{.Nonce}} {{")}}, "an unknown place": fstest.MapFS{"index.html": {Data: []byte("{{.Base}} {{.Nonce}} {{.X}}")}},
+		"bad syntax": fstest.MapFS{"index.html": {Data: []byte("{{.Base}} {{.Nonce}} {{")}}, "unknown field": fstest.MapFS{"index.html": {Data: []byte("{{.Base}} {{.Nonce}} {{.X}}")}},
 	} {
 		if _, err := newPage(files, "/console/", false); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("%s: the page was accepted, want an error", name)
 		}
 	}
 	if _, err := newPage(Files(), "/console/", true); err != nil {
-		t.Errorf("the page that is built: %v", err)
+		t.Errorf("the embedded page was rejected: %v", err)
 	}
-	if _, err := New(Config{Files: built}); err == nil {
-		t.Error("a configuration of nothing but files is taken")
+	if _, err := New(Config{Files: builtFiles}); err == nil {
+		t.Error("New accepted a Config that has only Files")
 	}
 }

@@ -14,7 +14,7 @@ func TestUrgentAuditDelayGrowsWithLoadAndStoreLatency(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		step      auditStep
+		step      auditStep // {duration, records read, records older than the audit}
 		claimRate float64
 		want      time.Duration
 	}{

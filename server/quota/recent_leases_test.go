@@ -30,15 +30,15 @@ func TestLaggingCountKeepsRecentChanges(t *testing.T) {
 		store := laggingStore{granted: time.Now().Add(5050 * time.Millisecond), ended: time.Now().Add(15050 * time.Millisecond)}
 		a := w.startWithConfig(CensusConfig{Tenants: w.tenants, Owner: "a", Registry: w, Store: store})
 		for _, change := range []struct {
-			at       time.Time
-			by, want int64
+			at          time.Time
+			delta, want int64
 		}{{store.granted, 5, 5}, {store.ended, -5, 0}} {
 			time.Sleep(time.Until(change.at))
-			a.quotas.Note(1, Delta{Live: change.by})
+			a.quotas.Note(1, Delta{Live: change.delta})
 			for range 5 {
 				time.Sleep(400 * time.Millisecond)
 				if err := a.countUnfinished(t.Context(), 1); err != nil || a.usage().Live != change.want {
-					t.Errorf("%v after a change by %d: %d live leases (error %v), want %d", time.Since(change.at), change.by, a.usage().Live, err, change.want)
+					t.Errorf("%v after a change by %d: %d live leases (error %v), want %d", time.Since(change.at), change.delta, a.usage().Live, err, change.want)
 				}
 			}
 		}

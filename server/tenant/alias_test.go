@@ -2,7 +2,7 @@ package tenant
 
 import "testing"
 
-func TestConfiguredAliases(t *testing.T) {
+func TestAliasSharesItsConsumersPolicyAndMustBeUnique(t *testing.T) {
 	t.Parallel()
 	build := func(consumers ...ConsumerConfig) (*Table, error) {
 		return NewTable([]Config{{ID: 1, Name: "shop", Strict: true, Consumers: consumers}})
@@ -13,7 +13,7 @@ func TestConfiguredAliases(t *testing.T) {
 	}
 	shop, _ := table.withRestore(Restored{At: 1}, nil).Tenant("shop")
 	if c, declared, err := shop.Consumer("new"); err != nil || !declared || !c.Policy.Hold || shop.StoredName("new") != "old" {
-		t.Errorf("the alias has the policy %+v and the stored name %q: %v", c, shop.StoredName("new"), err)
+		t.Errorf("the alias has policy %+v and stored name %q (error %v), want HOLD and old", c, shop.StoredName("new"), err)
 	}
 	for name, other := range map[string]ConsumerConfig{
 		"a consumer's name": {Name: "new"},

@@ -19,8 +19,7 @@ func benchDirectory(b *testing.B) (*Directory, string) {
 	return NewDirectory(table), text
 }
 
-// BenchmarkAuthenticate moves time on by a millisecond for each call: a
-// thousandth of them write down when the key was used.
+// The clock advances by a millisecond per call, so one call in a thousand records the key's last use.
 func BenchmarkAuthenticate(b *testing.B) {
 	d, text := benchDirectory(b)
 	b.ReportAllocs()
@@ -28,7 +27,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	for b.Loop() {
 		at = at.Add(time.Millisecond)
 		if _, ok := d.Authenticate(text, at); !ok {
-			b.Fatal("refused")
+			b.Fatal("the valid key was refused")
 		}
 	}
 }
@@ -41,7 +40,7 @@ func BenchmarkAuthenticateParallel(b *testing.B) {
 		for pb.Next() {
 			at = at.Add(time.Microsecond)
 			if _, ok := d.Authenticate(text, at); !ok {
-				b.Fatal("refused")
+				b.Fatal("the valid key was refused")
 			}
 		}
 	})
@@ -53,8 +52,8 @@ const (
 	manyKeys      = 2
 )
 
-// many is an installation of 10^4 tenants with 10 consumers and 2 keys each.
-func many() *registry.Changes {
+// largeInstallation has 10,000 tenants with 10 consumers and 2 keys each.
+func largeInstallation() *registry.Changes {
 	c := &registry.Changes{Full: true, Revision: 1}
 	for i := range claim.TenantID(manyTenants) {
 		c.Tenants = append(c.Tenants, registry.Tenant{ID: i + 1, Name: fmt.Sprintf("t%d", i), State: registry.TenantActive})
@@ -68,22 +67,21 @@ func many() *registry.Changes {
 	return c
 }
 
-func manyRows(b *testing.B) *Rows {
+func largeInstallationRows(b *testing.B) *Rows {
 	b.Helper()
 	r, err := NewRows(nil)
 	if err != nil {
 		b.Fatal(err)
 	}
-	if faults := r.Merge(many()); len(faults) > 0 {
-		b.Fatal(faults)
+	if errs := r.Merge(largeInstallation()); len(errs) > 0 {
+		b.Fatal(errs)
 	}
 	return r
 }
 
-// BenchmarkTableOneKey is one revoked key among 20,000 of 10^4 tenants: at most
-// 50 ms, and by far.
-func BenchmarkTableOneKey(b *testing.B) {
-	r := manyRows(b)
+// Rebuilding the table after one of 20,000 keys is revoked should take far less than 50 ms.
+func BenchmarkTableRebuildAfterOneRevocation(b *testing.B) {
+	r := largeInstallationRows(b)
 	r.Table()
 	change := &registry.Changes{Keys: []registry.Key{{Tenant: 7, ID: "k6.0", Secret: registry.Hash{1}, Revoked: 1}}}
 	for b.Loop() {
@@ -93,16 +91,15 @@ func BenchmarkTableOneKey(b *testing.B) {
 	}
 }
 
-// BenchmarkTableWhole is the first Load of the same installation.
-func BenchmarkTableWhole(b *testing.B) {
+func BenchmarkTableInitialLoad(b *testing.B) {
 	for b.Loop() {
-		manyRows(b).Table()
+		largeInstallationRows(b).Table()
 	}
 }
 
-// BenchmarkUsed is the walk over all keys, once a minute.
-func BenchmarkUsed(b *testing.B) {
-	d := NewDirectory(manyRows(b).Table())
+// A server scans all keys for recent use once a minute.
+func BenchmarkScanForUsedKeys(b *testing.B) {
+	d := NewDirectory(largeInstallationRows(b).Table())
 	for b.Loop() {
 		d.Used()
 	}

@@ -13,64 +13,64 @@ import (
 
 func TestCatchUpFindsANewKey(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		w.shop()
+	withSyncer(t, nil, func(w *syncFixture) {
+		w.addShop()
 		// A Load that has already read the registry must not satisfy the call.
-		w.registry.set(func() { w.registry.mu.withRestore = 20 * time.Millisecond })
+		w.registry.withLock(func() { w.registry.mu.delayAfterRead = 20 * time.Millisecond })
 		w.wait(10 * time.Millisecond)
 		for range 30 {
-			text, key := stored(1, "claim")
+			text, key := newKeyRow(1, "claim")
 			w.putKey(key)
-			began := time.Now()
-			if !w.dir.MayBeNew(text, began) {
-				w.Fatal("the key does not count as possibly new")
+			start := time.Now()
+			if !w.dir.MayBeNew(text, start) {
+				w.Fatal("MayBeNew = false for a key that was just created")
 			}
-			if err := w.sync.CatchUp(w.Context()); err != nil || !w.in(text) {
-				w.Fatalf("error %v, accepted %v", err, w.in(text))
+			if err := w.sync.CatchUp(w.Context()); err != nil || !w.accepts(text) {
+				w.Fatalf("CatchUp = %v, key accepted = %v; want nil and true", err, w.accepts(text))
 			}
-			if waited := time.Since(began); waited > 2*catchUpInterval {
-				w.Fatalf("waited %v", waited)
+			if waited := time.Since(start); waited > 2*catchUpInterval {
+				w.Fatalf("CatchUp took %v, want at most two catch-up intervals", waited)
 			}
 		}
 	})
 }
 
-func TestCatchUpBoundsItsCost(t *testing.T) {
+func TestCatchUpLimitsItsLoadRateAndItsWaiters(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		w.shop()
+	withSyncer(t, nil, func(w *syncFixture) {
+		w.addShop()
 		w.wait(2 * time.Second)
-		before, end := w.registry.asked(), time.Now().Add(10*time.Second)
+		before, end := w.registry.loadCount(), time.Now().Add(10*time.Second)
 		var callers sync.WaitGroup
 		for i := range 20 {
 			callers.Go(func() {
 				for time.Now().Before(end) {
-					if err := errors.Join(w.sync.CatchUp(w.Context()), pause(w.Context(), time.Duration(i+1)*time.Millisecond)); err != nil {
+					if err := errors.Join(w.sync.CatchUp(w.Context()), sleepContext(w.Context(), time.Duration(i+1)*time.Millisecond)); err != nil {
 						w.Error(err)
 					}
 				}
 			})
 		}
 		callers.Wait()
-		if loads := w.registry.asked() - before; loads > 110 {
-			w.Errorf("%d Loads in 10 s", loads)
+		if loads := w.registry.loadCount() - before; loads > 110 {
+			w.Errorf("%d Loads in 10 s, want at most 110", loads)
 		}
 
-		w.registry.set(func() { w.registry.mu.broken = storage.ErrUnavailable })
+		w.registry.withLock(func() { w.registry.mu.loadErr = storage.ErrUnavailable })
 		if err := w.sync.CatchUp(w.Context()); !errors.Is(err, storage.ErrUnavailable) {
-			w.Errorf("during an outage: %v", err)
+			w.Errorf("during an outage: CatchUp = %v, want ErrUnavailable", err)
 		}
-		w.registry.set(func() { w.registry.mu.before = time.Hour })
+		w.registry.withLock(func() { w.registry.mu.delayBeforeRead = time.Hour })
 		for range catchUpWaitersMax {
 			callers.Go(func() {
 				if err := w.sync.CatchUp(w.Context()); !errors.Is(err, context.DeadlineExceeded) {
-					w.Errorf("with a stalled store: %v", err)
+					w.Errorf("with a stalled store: CatchUp = %v, want DeadlineExceeded", err)
 				}
 			})
 		}
 		w.wait(time.Millisecond)
 		if err := w.sync.CatchUp(w.Context()); !errors.Is(err, errTooManyWaiters) {
-			w.Errorf("beyond the limit on waiters: %v", err)
+			w.Errorf("beyond the limit on waiters: CatchUp = %v, want errTooManyWaiters", err)
 		}
 		callers.Wait()
 	})
@@ -78,13 +78,13 @@ func TestCatchUpBoundsItsCost(t *testing.T) {
 
 func TestMalformedAndRevokedKeysAreNotNew(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		text, key := w.shop()
+	withSyncer(t, nil, func(w *syncFixture) {
+		text, key := w.addShop()
 		w.revoke(key)
 		w.wait(2 * time.Second)
 		for _, credential := range []string{"", text[:len(text)-1], text} {
 			if w.dir.MayBeNew(credential, time.Now()) {
-				w.Errorf("%q would wait for a Load", credential)
+				w.Errorf("MayBeNew(%q) = true, want a refusal without waiting for a Load", credential)
 			}
 		}
 	})
@@ -102,6 +102,6 @@ func TestDeletedKeysAreForgottenOldestFirst(t *testing.T) {
 		}
 	}
 	if r.end(ids[0]).revoked != 0 || r.end(ids[1]).revoked == 0 || r.end("revoked").revoked == 0 || len(r.keys) != deletedKeysMax+1 {
-		t.Errorf("%d keys are remembered; the oldest: %v, %v, %v", len(r.keys), r.end("revoked"), r.end(ids[0]), r.end(ids[1]))
+		t.Errorf("%d keys are kept, and the three oldest are %v, %v, %v; want only the first deleted key dropped", len(r.keys), r.end("revoked"), r.end(ids[0]), r.end(ids[1]))
 	}
 }

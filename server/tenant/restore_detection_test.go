@@ -15,19 +15,18 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// follower keeps rows as others do that are told of changes, or load on by
-// themselves: of two it keeps the newer, and only a revision that goes back makes
-// it begin anew.
-type follower struct {
-	at   registry.Revision
-	keys map[string]registry.Key
+// keyCache imitates a component that caches keys from OnChange or from its own Loads. It keeps
+// the newer of two rows, and resets only when a full load has a lower revision.
+type keyCache struct {
+	revision registry.Revision
+	keys     map[string]registry.Key
 }
 
-func (f *follower) take(c *registry.Changes) {
-	if f.keys == nil || c.Full && c.Revision < f.at {
+func (f *keyCache) merge(c *registry.Changes) {
+	if f.keys == nil || c.Full && c.Revision < f.revision {
 		f.keys = map[string]registry.Key{}
 	}
-	f.at = c.Revision
+	f.revision = c.Revision
 	for _, k := range c.Keys {
 		if k.Revision >= f.keys[k.ID].Revision {
 			f.keys[k.ID] = k
@@ -35,30 +34,29 @@ func (f *follower) take(c *registry.Changes) {
 	}
 }
 
-func (f *follower) has(id string) bool {
+func (f *keyCache) accepts(id string) bool {
 	k, ok := f.keys[id]
 	return ok && !k.Deleted && k.Revoked == 0
 }
 
-// history is a registry whose keys change at random, beside jobs that nobody
-// audits, and that is restored from backups now and then.
-type history struct {
-	*world
-	rng     *rand.Rand
-	told    *follower
-	reads   follower // on its own, by Load
-	reader  registry.Registry
-	keys    []registry.Key
-	texts   map[string]string
-	backups []func()
-	jobs    int
-	calm    bool // nothing is broken
+// restoreFixture changes keys at random, writes unaudited jobs, and restores backups.
+type restoreFixture struct {
+	*syncFixture
+	rng         *rand.Rand
+	notified    *keyCache // fed by OnChange
+	polled      keyCache  // fed by reader
+	reader      registry.Registry
+	keys        []registry.Key
+	credentials map[string]string
+	backups     []func()
+	jobs        int
+	healthy     bool // no fault is injected, so a Load must succeed
 }
 
-const historyKeys = 6
+const activeKeys = 6
 
-// step makes one change.
-func (h *history) step() {
+// randomChange creates, revokes or deletes a key, or writes a job.
+func (h *restoreFixture) randomChange() {
 	h.Helper()
 	rows, err := h.registry.RegistryModel.Load(h.Context(), 0)
 	if err != nil {
@@ -68,33 +66,33 @@ func (h *history) step() {
 	for _, k := range rows.Keys {
 		stored[k.ID] = k
 	}
-	k, text := h.keys[len(h.keys)-1-h.rng.IntN(historyKeys)], "put"
+	k, action := h.keys[len(h.keys)-1-h.rng.IntN(activeKeys)], "put"
 	if old, ok := stored[k.ID]; ok {
-		k, text = old, []string{"revoke", "delete"}[h.rng.IntN(2)]
+		k, action = old, []string{"revoke", "delete"}[h.rng.IntN(2)]
 	} else { // a new ID, because a revoked one stays revoked
 		secret, created := NewKey("test")
 		k.ID, k.Secret = created.ID, created.SecretSHA256
-		h.keys, h.texts[k.ID] = append(h.keys, k), secret
+		h.keys, h.credentials[k.ID] = append(h.keys, k), secret
 	}
 	c := registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(k)}}
 	switch {
 	case h.rng.IntN(3) == 0:
-		h.job(1)
+		h.writeJobs(1)
 		return
-	case text == "delete":
+	case action == "delete":
 		c.Keys = []registry.Write[registry.Key]{registry.Delete(k)}
-	case text == "revoke":
+	case action == "revoke":
 		c.Keys[0].Row.Revoked = 1
 	}
 	h.apply(c)
 }
 
-// act does what may happen, and lets some time pass.
-func (h *history) act() {
+// randomEvent makes a change, a backup or a restore, or toggles a fault. It then lets time pass.
+func (h *restoreFixture) randomEvent() {
 	h.Helper()
 	switch n := h.rng.IntN(10); {
 	case n < 6:
-		h.step()
+		h.randomChange()
 	case n == 6:
 		h.backups = append(h.backups, h.registry.Backup())
 	case n == 7 && len(h.backups) > 0:
@@ -104,73 +102,71 @@ func (h *history) act() {
 		if h.rng.IntN(2) == 0 {
 			broken = storage.ErrUnavailable
 		}
-		h.registry.set(func() { h.registry.mu.broken = broken })
+		h.registry.withLock(func() { h.registry.mu.loadErr = broken })
 	case n == 9:
 		var broken error
 		if h.rng.IntN(2) == 0 {
 			broken = storage.ErrUnavailable
 		}
-		h.registry.set(func() { h.registry.mu.auditBroken = broken })
+		h.registry.withLock(func() { h.registry.mu.auditErr = broken })
 	}
 	h.wait([]time.Duration{0, time.Microsecond, time.Second / 3, 1100 * time.Millisecond, 5 * time.Second}[h.rng.IntN(5)])
 	if h.rng.IntN(4) == 0 {
-		h.read()
+		h.poll()
 	}
 }
 
-// read has the reader load on by itself.
-func (h *history) read() {
-	c, err := h.reader.Load(h.Context(), h.reads.at)
-	if err != nil && h.calm {
+// poll updates the polled cache through the reader.
+func (h *restoreFixture) poll() {
+	c, err := h.reader.Load(h.Context(), h.polled.revision)
+	if err != nil && h.healthy {
 		h.Fatal(err)
 	}
 	if err == nil {
 		if c.Full {
-			h.reads = follower{}
+			h.polled = keyCache{}
 		}
-		h.reads.take(&c)
+		h.polled.merge(&c)
 	}
 }
 
-// settled demands that everybody knows what the registry has.
-func (h *history) settled(why string) {
+// checkConverged clears all faults, and checks that the server and both caches agree with the registry.
+func (h *restoreFixture) checkConverged(why string) {
 	h.Helper()
-	h.registry.set(func() { h.registry.mu.broken, h.registry.mu.auditBroken = nil, nil })
+	h.registry.withLock(func() { h.registry.mu.loadErr, h.registry.mu.auditErr = nil, nil })
 	h.wait(writeBackDelay + 5*time.Second)
-	h.calm = true
-	h.read()
-	h.calm = false
+	h.healthy = true
+	h.poll()
+	h.healthy = false
 	rows, err := h.registry.RegistryModel.Load(h.Context(), 0)
 	if err != nil {
 		h.Fatal(err)
 	}
 	fresh := newRows(h, nil)
 	fresh.Merge(&rows)
-	truth := NewDirectory(fresh.Table())
+	expected := NewDirectory(fresh.Table())
 	for _, k := range h.keys {
-		_, want := truth.Authenticate(h.texts[k.ID], time.Now())
-		if got := h.in(h.texts[k.ID]); got != want || h.told.has(k.ID) != want || h.reads.has(k.ID) != want {
-			h.Fatalf("%s: key %s is let in: %v; whoever is told says %v, whoever reads %v; the registry says %v", why, k.ID, got, h.told.has(k.ID), h.reads.has(k.ID), want)
+		_, want := expected.Authenticate(h.credentials[k.ID], time.Now())
+		if got := h.accepts(h.credentials[k.ID]); got != want || h.notified.accepts(k.ID) != want || h.polled.accepts(k.ID) != want {
+			h.Fatalf("%s: key %s is accepted by the server: %v, the notified cache: %v, the polled cache: %v; want %v", why, k.ID, got, h.notified.accepts(k.ID), h.polled.accepts(k.ID), want)
 		}
 	}
 }
 
-func inHistory(t *testing.T, seed uint64, f func(*history)) {
+func withRestoreFixture(t *testing.T, seed uint64, f func(*restoreFixture)) {
 	t.Helper()
-	told := &follower{}
-	inWorld(t, func(_ *world, cfg *SyncConfig) { cfg.OnChange = told.take }, func(w *world) {
-		h := &history{world: w, rng: rand.New(rand.NewPCG(seed, 1)), told: told, texts: map[string]string{}, reader: NewReader(w.registry, time.Now)}
-		for range historyKeys {
-			text, k := stored(0, "read")
-			h.keys, h.texts[k.ID] = append(h.keys, k), text
+	notified := &keyCache{}
+	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { cfg.OnChange = notified.merge }, func(w *syncFixture) {
+		h := &restoreFixture{syncFixture: w, rng: rand.New(rand.NewPCG(seed, 1)), notified: notified, credentials: map[string]string{}, reader: NewReader(w.registry, time.Now)}
+		for range activeKeys {
+			text, k := newKeyRow(0, "read")
+			h.keys, h.credentials[k.ID] = append(h.keys, k), text
 		}
 		f(h)
 	})
 }
 
-// TestRestoresAreFollowed: whatever was restored when, and however much was
-// changed since, nobody has to be restarted.
-func TestRestoresAreFollowed(t *testing.T) {
+func TestCachesConvergeAfterRandomRestoresWithoutARestart(t *testing.T) {
 	t.Parallel()
 	seed, histories := testseed.New(t), uint64(20)
 	if os.Getenv("WARIFU_SOAK") != "" {
@@ -178,15 +174,15 @@ func TestRestoresAreFollowed(t *testing.T) {
 	}
 	for n := range histories {
 		for _, frozen := range []bool{false, true} {
-			inHistory(t, seed+n, func(h *history) {
+			withRestoreFixture(t, seed+n, func(h *restoreFixture) {
 				if frozen {
 					h.freezeStoreTime()
 				}
 				for range 3 {
 					for range 15 {
-						h.act()
+						h.randomEvent()
 					}
-					h.settled(fmt.Sprintf("seed %d, frozen store time %v", seed+n, frozen))
+					h.checkConverged(fmt.Sprintf("seed %d, frozen store time %v", seed+n, frozen))
 				}
 			})
 			if t.Failed() {
@@ -198,40 +194,42 @@ func TestRestoresAreFollowed(t *testing.T) {
 
 func TestRestoreIsDetectedWhenRevisionAndCommitTimeAreReused(t *testing.T) {
 	t.Parallel()
-	create := func(i int) func(*history) { return func(h *history) { h.write(registry.Put(h.keys[i])) } }
-	job := func(h *history) { h.job(1) }
-	remove := func(h *history) {
+	create := func(i int) func(*restoreFixture) {
+		return func(h *restoreFixture) { h.writeKeys(registry.Put(h.keys[i])) }
+	}
+	job := func(h *restoreFixture) { h.writeJobs(1) }
+	remove := func(h *restoreFixture) {
 		k := h.keys[0]
 		k.Version = 1
-		h.write(registry.Delete(k))
+		h.writeKeys(registry.Delete(k))
 	}
-	for name, c := range map[string]struct{ lost, since []func(*history) }{
-		"a key replaces a key":      {lost: []func(*history){create(1)}, since: []func(*history){create(2)}},
-		"a job replaces a key":      {lost: []func(*history){create(1)}, since: []func(*history){job}},
-		"a key replaces a job":      {lost: []func(*history){job}, since: []func(*history){create(1)}},
-		"a job replaces a deletion": {lost: []func(*history){remove}, since: []func(*history){job}},
-		"a deletion replaces a job": {lost: []func(*history){job}, since: []func(*history){remove}},
+	for name, c := range map[string]struct{ lost, since []func(*restoreFixture) }{
+		"a key replaces a key":      {lost: []func(*restoreFixture){create(1)}, since: []func(*restoreFixture){create(2)}},
+		"a job replaces a key":      {lost: []func(*restoreFixture){create(1)}, since: []func(*restoreFixture){job}},
+		"a key replaces a job":      {lost: []func(*restoreFixture){job}, since: []func(*restoreFixture){create(1)}},
+		"a job replaces a deletion": {lost: []func(*restoreFixture){remove}, since: []func(*restoreFixture){job}},
+		"a deletion replaces a job": {lost: []func(*restoreFixture){job}, since: []func(*restoreFixture){remove}},
 		"both histories end in jobs": {
-			lost: []func(*history){create(1), job}, since: []func(*history){create(2), job},
+			lost: []func(*restoreFixture){create(1), job}, since: []func(*restoreFixture){create(2), job},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inHistory(t, 1, func(h *history) {
+			withRestoreFixture(t, 1, func(h *restoreFixture) {
 				h.freezeStoreTime()
 				create(0)(h)
 				restore := h.registry.Backup()
 				for _, change := range c.lost {
 					change(h)
 				}
-				h.settled("before the restore")
+				h.checkConverged("before the restore")
 				// No Load may see the lower revision, which would reveal the restore.
-				h.registry.set(func() { h.registry.mu.broken = storage.ErrUnavailable })
+				h.registry.withLock(func() { h.registry.mu.loadErr = storage.ErrUnavailable })
 				restore()
 				for _, change := range c.since {
 					change(h)
 				}
-				h.settled("after the restore")
+				h.checkConverged("after the restore")
 				if n := h.sync.Stats().Restores; n != 1 {
 					t.Errorf("the server counted %d restores, want 1", n)
 				}
@@ -240,34 +238,34 @@ func TestRestoreIsDetectedWhenRevisionAndCommitTimeAreReused(t *testing.T) {
 	}
 }
 
-// TestRestore: what is undone by a restore goes, in each way that it can hide in.
-func TestRestore(t *testing.T) {
+// New writes can hide a restore, by bringing the revision back to or above the cached one.
+func TestRestoreIsDetectedHoweverManyWritesFollowIt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		since  int  // changes of others after the restore
-		again  bool // of them one of the row that was written last before
-		jobs   int  // before the restore, behind the last change of a row
-		failed bool // Loads meanwhile
-		within time.Duration
+		writesAfter     int  // key writes after the restore, which loses 2 key writes and the jobs
+		rewritesLostKey bool // the first of them rewrites the last lost key
+		lostJobs        int  // jobs written after the lost keys
+		loadsFail       bool // Loads fail around the restore
+		within          time.Duration
 	}{
-		"nothing since":                       {within: 2 * time.Second},
-		"less since":                          {since: 1, within: 2 * time.Second},
-		"as much since":                       {since: 2, within: 2 * time.Second},
-		"as much since, and Loads failed":     {since: 2, failed: true, within: 3 * time.Second},
-		"more since":                          {since: 3, within: 3 * time.Second},
-		"more since, of the same row":         {since: 3, again: true, within: 3 * time.Second},
-		"more since, in place of jobs":        {since: 6, jobs: 3, within: 3 * time.Second},
-		"as much since, in place of jobs":     {since: 5, jobs: 3, within: 2 * time.Second},
-		"less since, in place of jobs":        {since: 3, jobs: 3, within: 2 * time.Second},
-		"in place of jobs, and Loads failed":  {since: 5, jobs: 3, failed: true, within: 3 * time.Second},
-		"much more since, of the same row":    {since: 9, again: true, within: 3 * time.Second},
-		"much more since, and Loads failed":   {since: 9, failed: true, within: 3 * time.Second},
-		"less since, of the same row, failed": {since: 1, again: true, failed: true, within: 3 * time.Second},
+		"no writes":                             {within: 2 * time.Second},
+		"fewer writes than lost":                {writesAfter: 1, within: 2 * time.Second},
+		"as many writes as lost":                {writesAfter: 2, within: 2 * time.Second},
+		"as many writes, Loads fail":            {writesAfter: 2, loadsFail: true, within: 3 * time.Second},
+		"more writes than lost":                 {writesAfter: 3, within: 3 * time.Second},
+		"more writes, same row":                 {writesAfter: 3, rewritesLostKey: true, within: 3 * time.Second},
+		"more writes, jobs lost":                {writesAfter: 6, lostJobs: 3, within: 3 * time.Second},
+		"as many writes, jobs lost":             {writesAfter: 5, lostJobs: 3, within: 2 * time.Second},
+		"fewer writes, jobs lost":               {writesAfter: 3, lostJobs: 3, within: 2 * time.Second},
+		"as many writes, jobs lost, Loads fail": {writesAfter: 5, lostJobs: 3, loadsFail: true, within: 3 * time.Second},
+		"many more writes, same row":            {writesAfter: 9, rewritesLostKey: true, within: 3 * time.Second},
+		"many more writes, Loads fail":          {writesAfter: 9, loadsFail: true, within: 3 * time.Second},
+		"fewer writes, same row, Loads fail":    {writesAfter: 1, rewritesLostKey: true, loadsFail: true, within: 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inHistory(t, 1, func(h *history) {
-				put := func(k registry.Key) { h.write(registry.Put(k)) }
+			withRestoreFixture(t, 1, func(h *restoreFixture) {
+				put := func(k registry.Key) { h.writeKeys(registry.Put(k)) }
 				put(h.keys[0])
 				put(h.keys[1])
 				restore := h.registry.Backup()
@@ -275,50 +273,50 @@ func TestRestore(t *testing.T) {
 				lost.Version, lost.Revoked = 1, 1
 				put(lost) // lost by the registry, retained by the server
 				put(h.keys[2])
-				h.job(c.jobs)
+				h.writeJobs(c.lostJobs)
 				h.wait(1500 * time.Millisecond)
-				h.read()
-				if h.in(h.texts[lost.ID]) || !h.in(h.texts[h.keys[2].ID]) {
-					t.Fatal("the test begins wrongly")
+				h.poll()
+				if h.accepts(h.credentials[lost.ID]) || !h.accepts(h.credentials[h.keys[2].ID]) {
+					t.Fatal("the server has not loaded the writes that the restore will lose")
 				}
-				if c.failed {
-					h.registry.set(func() { h.registry.mu.broken = storage.ErrUnavailable })
+				if c.loadsFail {
+					h.registry.withLock(func() { h.registry.mu.loadErr = storage.ErrUnavailable })
 					h.wait(2 * time.Second)
 				}
 				restore()
-				for n := range c.since {
+				for n := range c.writesAfter {
 					k := h.keys[3]
-					if c.again && n == 0 {
+					if c.rewritesLostKey && n == 0 {
 						k = h.keys[2]
 					}
 					if n > 0 {
 						k.Version = int64(n)
-						if c.again {
+						if c.rewritesLostKey {
 							k.Version--
 						}
 					}
 					k.Note = fmt.Sprint(n)
 					put(k)
 				}
-				h.registry.set(func() { h.registry.mu.broken = nil })
+				h.registry.withLock(func() { h.registry.mu.loadErr = nil })
 				h.wait(c.within)
-				for i, want := range []bool{true, false, c.again, c.since > 1 || c.since == 1 && !c.again, false} {
-					if got := h.in(h.texts[h.keys[i].ID]); got != want {
-						t.Errorf("key %d is let in: %v", i, got)
+				for i, want := range []bool{true, false, c.rewritesLostKey, c.writesAfter > 1 || c.writesAfter == 1 && !c.rewritesLostKey, false} {
+					if got := h.accepts(h.credentials[h.keys[i].ID]); got != want {
+						t.Errorf("key %d accepted = %v, want %v", i, got, want)
 					}
 				}
-				h.settled(name)
+				h.checkConverged(name)
 				h.stop()
-				if n := strings.Count(h.log.String(), "warifu restore mark"); n > 1 || n == 0 && c.since <= c.jobs+1 {
-					t.Errorf("it is logged %d times:\n%s", n, &h.log)
+				if n := strings.Count(h.log.String(), "warifu restore mark"); n > 1 || n == 0 && c.writesAfter <= c.lostJobs+1 {
+					t.Errorf("the restore was logged %d times, want once (optional if more writes follow):\n%s", n, &h.log)
 				}
 			})
 		})
 	}
 }
 
-// job makes changes that nobody audits.
-func (h *history) job(n int) {
+// writeJobs makes n registry changes that raise the revision but leave no audit entry.
+func (h *restoreFixture) writeJobs(n int) {
 	h.Helper()
 	for range n {
 		h.jobs++
@@ -329,71 +327,68 @@ func (h *history) job(n int) {
 	}
 }
 
-func (h *history) write(writes ...registry.Write[registry.Key]) {
+func (h *restoreFixture) writeKeys(writes ...registry.Write[registry.Key]) {
 	h.Helper()
 	h.apply(registry.Change{Keys: writes})
 }
 
-// TestRestoreBehindTheLastRow: what is undone are jobs, and in their place, behind
-// the last change that is known of a row, come rows.
-func TestRestoreBehindTheLastRow(t *testing.T) {
+// The restore loses only jobs, so the last key write that the server knows of still exists.
+func TestKeysThatReuseTheRevisionsOfLostJobsAreLoaded(t *testing.T) {
 	t.Parallel()
-	inHistory(t, 1, func(h *history) {
-		h.write(registry.Put(h.keys[0]))
+	withRestoreFixture(t, 1, func(h *restoreFixture) {
+		h.writeKeys(registry.Put(h.keys[0]))
 		restore := h.registry.Backup()
-		h.job(5)
+		h.writeJobs(5)
 		h.wait(1500 * time.Millisecond)
-		h.read()
+		h.poll()
 		restore()
-		h.write(registry.Put(h.keys[1]))
-		h.job(5)
-		h.write(registry.Put(h.keys[2]))
-		h.settled("rows in place of jobs")
+		h.writeKeys(registry.Put(h.keys[1]))
+		h.writeJobs(5)
+		h.writeKeys(registry.Put(h.keys[2]))
+		h.checkConverged("rows in place of jobs")
 	})
 }
 
-// TestRestoreOfWhatWasDeleted: whoever begins when a row is deleted already never
-// hears of it, and has to know it all the same when it is back.
-func TestRestoreOfWhatWasDeleted(t *testing.T) {
+// The caches first load after the deletion, so they have never seen the key.
+func TestRestoreBringsBackAKeyDeletedBeforeTheFirstLoad(t *testing.T) {
 	t.Parallel()
-	inHistory(t, 1, func(h *history) {
-		h.registry.set(func() { h.registry.mu.broken = storage.ErrUnavailable })
-		h.write(registry.Put(h.keys[0]))
-		h.write(registry.Put(h.keys[1]))
+	withRestoreFixture(t, 1, func(h *restoreFixture) {
+		h.registry.withLock(func() { h.registry.mu.loadErr = storage.ErrUnavailable })
+		h.writeKeys(registry.Put(h.keys[0]))
+		h.writeKeys(registry.Put(h.keys[1]))
 		restore := h.registry.Backup()
-		gone := h.keys[0]
-		gone.Version = 1
-		h.write(registry.Delete(gone))
-		h.registry.set(func() { h.registry.mu.broken = nil })
+		removed := h.keys[0]
+		removed.Version = 1
+		h.writeKeys(registry.Delete(removed))
+		h.registry.withLock(func() { h.registry.mu.loadErr = nil })
 		h.wait(1500 * time.Millisecond)
-		h.read() // now they begin
+		h.poll() // the first successful Load
 		restore()
-		h.job(3)
-		h.settled("a row that is back")
+		h.writeJobs(3)
+		h.checkConverged("a restored key")
 	})
 }
 
-// TestNoFalseAlarm: ordinary life reads little and begins nothing anew.
-func TestNoFalseAlarm(t *testing.T) {
+func TestOrdinaryChangesAreNotReportedAsARestore(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
-	inHistory(t, seed, func(h *history) {
+	withRestoreFixture(t, seed, func(h *restoreFixture) {
 		for range 40 {
-			h.step()
+			h.randomChange()
 			h.wait(1700 * time.Millisecond)
 		}
 		h.wait(5 * time.Minute)
 		h.stop()
 		if h.log.Len() > 0 {
-			t.Errorf("it is logged:\n%s", &h.log)
+			t.Errorf("unexpected log output:\n%s", &h.log)
 		}
 	})
 }
 
-// TestHistoryInACrowd: a change is found among many of the same instant.
-func TestHistoryInACrowd(t *testing.T) {
+// A checkpoint identifies an audited change. Its absence from the audit log reveals a restore.
+func TestCheckpointIsFoundAmongManyEntriesOfOneInstant(t *testing.T) {
 	t.Parallel()
-	inHistory(t, 1, func(h *history) {
+	withRestoreFixture(t, 1, func(h *restoreFixture) {
 		k := h.keys[0]
 		h.apply(registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(k)}})
 		for n := range 5 {
@@ -403,15 +398,15 @@ func TestHistoryInACrowd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w := checkpoint{revision: 1, change: registry.ID{1}, at: claim.FromTime(time.Now())}
-		if there, err := hasCheckpoint(h.Context(), h.registry, w); err != nil || !there {
-			t.Errorf("%v, %v", there, err)
+		known := checkpoint{revision: 1, change: registry.ID{1}, at: claim.FromTime(time.Now())}
+		if found, err := hasCheckpoint(h.Context(), h.registry, known); err != nil || !found {
+			t.Errorf("hasCheckpoint = %v, %v; want true", found, err)
 		}
 		for _, edit := range []func(*checkpoint){func(w *checkpoint) { w.revision = 2 }, func(w *checkpoint) { w.change[3]++ }, func(w *checkpoint) { w.at-- }} {
-			other := w
+			other := known
 			edit(&other)
 			if there, err := hasCheckpoint(h.Context(), h.registry, other); err != nil || there {
-				t.Errorf("%+v: %v, %v", other, there, err)
+				t.Errorf("hasCheckpoint(%+v) = %v, %v; want false", other, there, err)
 			}
 		}
 	})
@@ -419,22 +414,22 @@ func TestHistoryInACrowd(t *testing.T) {
 
 func TestRestoreIsReportedAfterItsCheckFailed(t *testing.T) {
 	t.Parallel()
-	inHistory(t, 1, func(h *history) {
-		h.write(registry.Put(h.keys[0]))
+	withRestoreFixture(t, 1, func(h *restoreFixture) {
+		h.writeKeys(registry.Put(h.keys[0]))
 		restore := h.registry.Backup()
-		h.write(registry.Put(h.keys[1]))
+		h.writeKeys(registry.Put(h.keys[1]))
 		h.wait(1500 * time.Millisecond)
-		h.read()
-		h.registry.set(func() { h.registry.mu.auditBroken = storage.ErrUnavailable })
+		h.poll()
+		h.registry.withLock(func() { h.registry.mu.auditErr = storage.ErrUnavailable })
 		restore()
-		h.job(3) // so that the revision does not go back
+		h.writeJobs(3) // so that the revision does not go back
 		h.wait(2 * time.Second)
-		h.registry.set(func() { h.registry.mu.auditBroken = nil })
+		h.registry.withLock(func() { h.registry.mu.auditErr = nil })
 		h.wait(5 * time.Second)
-		h.settled("a failed check")
+		h.checkConverged("a failed check")
 		h.stop()
 		if n := strings.Count(h.log.String(), "warifu restore mark"); n != 1 {
-			t.Errorf("the restore is logged %d times:\n%s", n, &h.log)
+			t.Errorf("the restore was logged %d times, want once:\n%s", n, &h.log)
 		}
 	})
 }

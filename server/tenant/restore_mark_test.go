@@ -15,14 +15,15 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// marker makes marks in a registry.
-type marker struct {
+// markWriter writes restore marks to a registry. A restore mark records when the store lost
+// records. It is open until an operator accepts it.
+type markWriter struct {
 	*testing.T
-	rows *storagetest.RegistryModel
-	made byte
+	rows    *storagetest.RegistryModel
+	changes byte
 }
 
-func (m *marker) read() *Marks {
+func (m *markWriter) read() *Marks {
 	m.Helper()
 	marks, err := ReadMarks(m.Context(), m.rows)
 	if err != nil {
@@ -31,18 +32,18 @@ func (m *marker) read() *Marks {
 	return marks
 }
 
-func (m *marker) put(jobs ...registry.Write[registry.Job]) {
+func (m *markWriter) put(jobs ...registry.Write[registry.Job]) {
 	m.Helper()
-	m.made++
+	m.changes++
 	if _, err := m.rows.Apply(m.Context(), registry.Change{
-		ID: registry.ID{7, m.made}, Jobs: jobs, Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
+		ID: registry.ID{7, m.changes}, Jobs: jobs, Audit: []registry.AuditEntry{{Actor: "test", Action: "test"}},
 	}); err != nil {
 		m.Fatal(err)
 	}
 }
 
-// mark puts a mark in force, in place of those that are seen in marks.
-func (m *marker) mark(seen *Marks, next RestoreMark) {
+// mark stores next, replacing the marks in seen.
+func (m *markWriter) mark(seen *Marks, next RestoreMark) {
 	m.Helper()
 	jobs, err := seen.Replace(&next)
 	if err != nil {
@@ -51,62 +52,63 @@ func (m *marker) mark(seen *Marks, next RestoreMark) {
 	m.put(jobs...)
 }
 
-func TestMarks(t *testing.T) {
+// A mark that cannot be read counts as open, at the time of its row.
+func TestMarksCombineToTheLatestTimeAndOpenIfAnyIsOpen(t *testing.T) {
 	t.Parallel()
 	none := &Marks{}
 	at := claim.FromTime(storagetest.Start)
-	job := func(id registry.ID, of claim.TenantID, kind, params string) registry.Write[registry.Job] {
-		return registry.Put(registry.Job{ID: id, Tenant: of, Kind: kind, State: registry.JobRunning, Params: []byte(params)})
+	job := func(id registry.ID, tenantID claim.TenantID, kind, params string) registry.Write[registry.Job] {
+		return registry.Put(registry.Job{ID: id, Tenant: tenantID, Kind: kind, State: registry.JobRunning, Params: []byte(params)})
 	}
 	for name, c := range map[string]struct {
-		make func(*marker)
-		want Restored
+		write func(*markWriter)
+		want  Restored
 	}{
-		"none":     {func(*marker) {}, Restored{}},
-		"one":      {func(m *marker) { m.mark(none, RestoreMark{At: 5}) }, Restored{At: 5, Open: true}},
-		"accepted": {func(m *marker) { m.mark(none, RestoreMark{At: 5, Accepted: 6}) }, Restored{At: 5, Open: false}},
-		"one after another": {func(m *marker) {
+		"none":     {func(*markWriter) {}, Restored{}},
+		"one":      {func(m *markWriter) { m.mark(none, RestoreMark{At: 5}) }, Restored{At: 5, Open: true}},
+		"accepted": {func(m *markWriter) { m.mark(none, RestoreMark{At: 5, Accepted: 6}) }, Restored{At: 5, Open: false}},
+		"one after another": {func(m *markWriter) {
 			m.mark(none, RestoreMark{At: 5})
 			m.mark(m.read(), RestoreMark{At: 5, Accepted: 6})
 		}, Restored{At: 5, Open: false}},
-		"two at once, the later first": {func(m *marker) { m.mark(none, RestoreMark{At: 9}); m.mark(none, RestoreMark{At: 5}) }, Restored{At: 9, Open: true}},
-		"two at once, the later last":  {func(m *marker) { m.mark(none, RestoreMark{At: 5}); m.mark(none, RestoreMark{At: 9}) }, Restored{At: 9, Open: true}},
-		"an open one and then an accepted one": {func(m *marker) {
+		"two at once, the later first": {func(m *markWriter) { m.mark(none, RestoreMark{At: 9}); m.mark(none, RestoreMark{At: 5}) }, Restored{At: 9, Open: true}},
+		"two at once, the later last":  {func(m *markWriter) { m.mark(none, RestoreMark{At: 5}); m.mark(none, RestoreMark{At: 9}) }, Restored{At: 9, Open: true}},
+		"an open one and then an accepted one": {func(m *markWriter) {
 			m.mark(none, RestoreMark{At: 9})
 			m.mark(none, RestoreMark{At: 5, Accepted: 6})
 		}, Restored{At: 9, Open: true}},
-		"an accepted one and then an open one": {func(m *marker) {
+		"an accepted one and then an open one": {func(m *markWriter) {
 			m.mark(none, RestoreMark{At: 9, Accepted: 10})
 			m.mark(none, RestoreMark{At: 5})
 		}, Restored{At: 9, Open: true}},
-		"unreadable": {func(m *marker) {
+		"unreadable": {func(m *markWriter) {
 			m.mark(none, RestoreMark{At: 5, Accepted: 6})
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: m.read().jobs[0].ID.String()}, "{")
 		}, Restored{At: at, Open: true}},
-		"unreadable, and marked anew": {func(m *marker) {
+		"unreadable, and replaced": {func(m *markWriter) {
 			m.mark(none, RestoreMark{At: 5})
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: m.read().jobs[0].ID.String()}, "{")
 			m.mark(m.read(), RestoreMark{At: at, Accepted: at})
 		}, Restored{At: at, Open: false}},
-		"without parameters": {func(m *marker) { m.put(job(registry.ID{1}, 0, restoreKind, `{}`)) }, Restored{At: at, Open: true}},
-		"other jobs": {func(m *marker) {
+		"without parameters": {func(m *markWriter) { m.put(job(registry.ID{1}, 0, restoreKind, `{}`)) }, Restored{At: at, Open: true}},
+		"other jobs": {func(m *markWriter) {
 			m.put(job(registry.ID{1}, 0, "sweep.pause", `{"at_us":5}`), job(registry.ID{2}, 3, restoreKind, `{"at_us":5}`), job(registry.ID{3}, 0, "x", `{}`))
 			m.rows.Scribble(registry.Ref{Kind: registry.KindJob, Name: registry.ID{3}.String()}, "{")
 		}, Restored{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := &marker{T: t, rows: storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)}
-			c.make(m)
+			m := &markWriter{T: t, rows: storagetest.NewRegistryModel(storagetest.NewClock(storagetest.Start).Now)}
+			c.write(m)
 			if got := m.read().Restored(); got != c.want {
-				t.Errorf("%+v, want %+v", got, c.want)
+				t.Errorf("Restored() = %+v, want %+v", got, c.want)
 			}
 		})
 	}
 }
 
-// restoreConfig is a configured tenant.
-func restoreConfig(t *testing.T) (*Table, string) {
+// configuredTable returns a table with one tenant from the configuration file, and its API key.
+func configuredTable(t *testing.T) (*Table, string) {
 	t.Helper()
 	text, key := NewKey("test")
 	table, err := NewTable([]Config{{ID: 9, Name: "fixed", Keys: []Key{key}, Consumers: []ConsumerConfig{{Name: "orders"}}}})
@@ -116,34 +118,33 @@ func restoreConfig(t *testing.T) (*Table, string) {
 	return table, text
 }
 
-// TestMarksAreInForceWithin5s: on each of two servers, at whatever moment of Loads that
-// take as long as they may, for tenants of the configuration and of the registry, and
-// for consumers that are declared and that are not.
-func TestMarksAreInForceWithin5s(t *testing.T) {
+// The test uses two servers with the slowest allowed Loads, at several phases. It covers
+// configured and registry tenants, and declared and undeclared consumers.
+func TestRestoreMarkAppliesOnEveryServerWithin5s(t *testing.T) {
 	t.Parallel()
 	for _, offset := range []time.Duration{0, 300 * time.Millisecond, 1700 * time.Millisecond, 2900 * time.Millisecond} {
 		var other *Syncer
 		second := NewDirectory(&Table{})
-		table, fixed := restoreConfig(t)
-		inWorld(t, func(w *world, cfg *SyncConfig) {
+		table, configuredKey := configuredTable(t)
+		withSyncer(t, func(w *syncFixture, cfg *SyncConfig) {
 			cfg.Configured, cfg.Interval = table, IntervalMax
-			w.registry.mu.withRestore = LoadTimeout - time.Millisecond
-			two := *cfg
-			two.Directory = second
+			w.registry.mu.delayAfterRead = LoadTimeout - time.Millisecond
+			otherCfg := *cfg
+			otherCfg.Directory = second
 			var err error
-			if other, err = NewSyncer(two); err != nil {
+			if other, err = NewSyncer(otherCfg); err != nil {
 				t.Fatal(err)
 			}
-		}, func(w *world) {
+		}, func(w *syncFixture) {
 			ctx, cancel := context.WithCancel(w.Context())
 			var run sync.WaitGroup
 			run.Go(func() { _ = other.Run(ctx) })
 			defer run.Wait()
 			defer cancel()
-			text, _ := w.shop()
+			text, _ := w.addShop()
 			w.apply(registry.Change{Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 1, Name: "orders", Window: time.Hour})}})
 			w.wait(5*time.Second + offset)
-			m := &marker{T: w.T, rows: w.registry.RegistryModel}
+			m := &markWriter{T: w.T, rows: w.registry.RegistryModel}
 			versions := [2]map[string]bool{{}, {}}
 			for n, want := range []RestoreMark{{}, {At: 5}, {At: 5, Accepted: 6}, {At: 9}} {
 				if n > 0 {
@@ -152,30 +153,30 @@ func TestMarksAreInForceWithin5s(t *testing.T) {
 				}
 				for i, dir := range []*Directory{w.dir, second} {
 					if got := dir.Table().Restored(); got != (Restored{At: want.At, Open: want.At != 0 && want.Accepted == 0}) {
-						w.Errorf("offset %v, mark %d, server %d: %+v", offset, n, i, got)
+						w.Errorf("offset %v, mark %d, server %d: Restored() = %+v, want it to reflect %+v", offset, n, i, got, want)
 					}
-					for _, credential := range []string{text, fixed} {
-						restoredPolicies(w.T, dir, credential, dir.Table().Restored(), versions[i])
+					for _, credential := range []string{text, configuredKey} {
+						checkPoliciesHaveMark(w.T, dir, credential, dir.Table().Restored(), versions[i])
 					}
 				}
 			}
-			if len(versions[0]) != 3*4 || len(versions[1]) != 3*4 { // undeclared ones have the same default policy
-				w.Errorf("versions %v", versions)
+			if len(versions[0]) != 3*4 || len(versions[1]) != 3*4 { // 3 policies, as undeclared consumers share the default, times 4 marks
+				w.Errorf("policy versions = %v, want 12 distinct ones on each server", versions)
 			}
 		})
 	}
 }
 
-// restoredPolicies checks the policies that a key leads to, and notes their versions.
-func restoredPolicies(t *testing.T, dir *Directory, credential string, want Restored, versions map[string]bool) {
+// checkPoliciesHaveMark checks the policies of a key's tenant, and adds their versions to the set.
+func checkPoliciesHaveMark(t *testing.T, dir *Directory, credential string, want Restored, versions map[string]bool) {
 	t.Helper()
 	p, ok := dir.Authenticate(credential, time.Now())
 	if !ok {
-		t.Fatal("nobody is let in")
+		t.Fatal("the key was refused")
 	}
 	found, _ := dir.Tenant(p.TenantName())
 	if found != p.Tenant {
-		t.Error("the key leads to another tenant than the name")
+		t.Error("lookup by key and by name return different tenants")
 	}
 	for _, name := range []string{"orders", "undeclared"} {
 		c, _, err := p.Tenant.Consumer(name)
@@ -190,124 +191,119 @@ func restoredPolicies(t *testing.T, dir *Directory, credential string, want Rest
 	}
 }
 
-// TestMarksThatCannotBeRead: who does not know them is not ready, and who knew them
-// goes on with them.
-func TestMarksThatCannotBeRead(t *testing.T) {
+// A server that has never read the marks is not ready. One that has keeps the last marks it read.
+func TestLoadFailsWhileRestoreMarksCannotBeRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		rows := &jobless{RegistryModel: storagetest.NewRegistryModel(time.Now)}
+		rows := &flakyJobs{RegistryModel: storagetest.NewRegistryModel(time.Now)}
 		dir := NewDirectory(&Table{})
 		s, err := NewSyncer(SyncConfig{Registry: rows, Directory: dir, Clock: time.Now})
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := &marker{T: t, rows: rows.RegistryModel}
+		m := &markWriter{T: t, rows: rows.RegistryModel}
 		m.mark(&Marks{}, RestoreMark{At: 5})
-		rows.away = true
+		rows.unavailable = true
 		if _, err := s.First(t.Context()); err == nil || s.Ready() == nil {
-			t.Errorf("ready without marks: %v", err)
+			t.Errorf("without the marks: First = %v, want an error and a server that is not ready", err)
 		}
-		rows.away = false
+		rows.unavailable = false
 		if _, err := s.First(t.Context()); err != nil || !dir.Table().Restored().Open {
-			t.Errorf("%v, %+v", err, dir.Table().Restored())
+			t.Errorf("First = %v with %+v, want nil and an open mark", err, dir.Table().Restored())
 		}
 		m.mark(m.read(), RestoreMark{At: 5, Accepted: 6})
-		rows.away = true
+		rows.unavailable = true
 		if err := s.load(t.Context(), time.Now()); err == nil || !dir.Table().Restored().Open {
-			t.Errorf("%v, %+v", err, dir.Table().Restored())
+			t.Errorf("without the marks: load = %v with %+v, want an error and the old open mark", err, dir.Table().Restored())
 		}
-		rows.away = false
+		rows.unavailable = false
 		if err := s.load(t.Context(), time.Now()); err != nil || dir.Table().Restored().Open {
-			t.Errorf("%v, %+v", err, dir.Table().Restored())
+			t.Errorf("load = %v with %+v, want nil and an accepted mark", err, dir.Table().Restored())
 		}
-		asked := rows.asked
-		if err := s.load(t.Context(), time.Now()); err != nil || rows.asked != asked {
-			t.Errorf("%v: marks are read where nothing has changed", err)
+		before := rows.reads
+		if err := s.load(t.Context(), time.Now()); err != nil || rows.reads != before {
+			t.Errorf("load of an unchanged registry = %v, want nil without a read of the marks", err)
 		}
 	})
 }
 
-// jobless is a registry whose jobs cannot be read while it is away.
-type jobless struct {
+// flakyJobs is a registry whose job reads can be made to fail. Marks are stored as jobs.
+type flakyJobs struct {
 	*storagetest.RegistryModel
-	away  bool
-	asked int
+	unavailable bool
+	reads       int
 }
 
-func (j *jobless) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
-	if j.asked++; j.away {
+func (j *flakyJobs) Jobs(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
+	if j.reads++; j.unavailable {
 		return registry.JobPage{}, storage.ErrUnavailable
 	}
 	return j.RegistryModel.Jobs(ctx, q)
 }
 
-// TestRestoreIsReported: each server that sees a registry go back counts it, and all of
-// them raise one finding. Nobody marks it by himself.
-func TestRestoreIsReported(t *testing.T) {
+func TestDetectedRestoreRaisesOneFindingButSetsNoMark(t *testing.T) {
 	t.Parallel()
-	for name, since := range map[string]int{"nothing since": 0, "as much since": 1} {
+	for name, writesAfter := range map[string]int{"no writes after the restore": 0, "revision reused": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var other *Syncer
-			inWorld(t, func(_ *world, cfg *SyncConfig) {
-				two := *cfg
-				two.Directory = NewDirectory(&Table{})
+			withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) {
+				otherCfg := *cfg
+				otherCfg.Directory = NewDirectory(&Table{})
 				var err error
-				if other, err = NewSyncer(two); err != nil {
+				if other, err = NewSyncer(otherCfg); err != nil {
 					t.Fatal(err)
 				}
-			}, func(w *world) {
+			}, func(w *syncFixture) {
 				ctx, cancel := context.WithCancel(w.Context())
 				var run sync.WaitGroup
 				run.Go(func() { _ = other.Run(ctx) })
 				defer run.Wait()
 				defer cancel()
-				_, key := w.shop()
+				_, key := w.addShop()
 				restore := w.registry.Backup()
 				w.revoke(key)
 				w.wait(1500 * time.Millisecond)
 				restore()
-				for range since {
+				for range writesAfter {
 					w.revoke(key)
 				}
 				w.wait(5 * time.Second)
 				if a, b := w.sync.Stats().Restores, other.Stats().Restores; a != 1 || b != 1 {
-					w.Errorf("noticed %d and %d times", a, b)
+					w.Errorf("the servers counted %d and %d restores, want 1 each", a, b)
 				}
 				page, err := w.registry.Findings(w.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: 10})
 				if err != nil || len(page.Findings) != 1 || page.Findings[0].Kind != restoredKind ||
 					!strings.Contains(string(page.Findings[0].Details), "warifu restore mark") {
-					w.Errorf("%+v, %v", page.Findings, err)
+					w.Errorf("findings = %+v (error %v), want one that names the restore mark command", page.Findings, err)
 				}
 				if w.dir.Table().Restored() != (Restored{}) {
-					w.Error("it is marked")
+					w.Error("a server set a restore mark on its own")
 				}
 			})
 		})
 	}
 }
 
-// TestUsesOutliveMarks: when a key was used last is not forgotten with the table, and
-// keys of the platform, which lead to no tenant, stay too.
-func TestUsesOutliveMarks(t *testing.T) {
+func TestRestoreMarkKeepsKeyUseTimesAndPlatformKeys(t *testing.T) {
 	t.Parallel()
-	table, _ := restoreConfig(t)
+	table, _ := configuredTable(t)
 	r := newRows(t, table)
-	text, key := stored(1, "claim")
-	operators, operator := stored(0, "admin:platform")
-	r.Merge(&registry.Changes{Revision: 1, Full: true, Tenants: []registry.Tenant{team(1, "shop", active)}, Keys: []registry.Key{key, operator}})
+	text, key := newKeyRow(1, "claim")
+	platformText, platformKey := newKeyRow(0, "admin:platform")
+	r.Merge(&registry.Changes{Revision: 1, Full: true, Tenants: []registry.Tenant{tenantRow(1, "shop", active)}, Keys: []registry.Key{key, platformKey}})
 	dir := NewDirectory(r.Table())
 	dir.Authenticate(text, now)
 	r.Restore(Restored{At: 5, Open: true})
 	dir.Swap(r.Table())
-	if _, ok := dir.Authenticate(operators, now); !ok {
-		t.Error("the operator is not let in")
+	if _, ok := dir.Authenticate(platformText, now); !ok {
+		t.Error("the platform key was refused after the mark")
 	}
 	if used := dir.Used(); !slices.Contains(slices.Collect(func(yield func(string) bool) {
 		for id := range used {
 			yield(id)
 		}
 	}), key.ID) {
-		t.Errorf("used: %v", used)
+		t.Errorf("Used() = %v, want the key that was used before the mark", used)
 	}
 }

@@ -25,8 +25,8 @@ func (r *readOnly) Apply(ctx context.Context, c registry.Change) (registry.Appli
 	return r.Registry.Apply(ctx, c)
 }
 
-// inAfterRestart reports whether a newly started server accepts the key.
-func (w *world) inAfterRestart(text string) bool {
+// acceptsAfterRestart reports whether a newly started server accepts the key.
+func (w *syncFixture) acceptsAfterRestart(text string) bool {
 	w.Helper()
 	c, err := w.registry.Load(w.Context(), 0)
 	if err != nil {
@@ -38,49 +38,50 @@ func (w *world) inAfterRestart(text string) bool {
 	return ok
 }
 
-func (w *world) putTenant(name string, state registry.TenantState, version int64) {
+func (w *syncFixture) putTenant(name string, state registry.TenantState, version int64) {
 	w.Helper()
-	row := team(1, name, state)
+	row := tenantRow(1, name, state)
 	row.Version = version
 	w.apply(registry.Change{Tenants: []registry.Write[registry.Tenant]{registry.Put(row)}})
 }
 
-func (w *world) putKey(key registry.Key) {
+func (w *syncFixture) putKey(key registry.Key) {
 	w.Helper()
 	w.apply(registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(key)}})
 }
 
-func (w *world) staysRejected(text string) {
+func (w *syncFixture) checkStaysRejected(text string) {
 	w.Helper()
 	for range 4 * 35 {
-		if w.wait(time.Second / 4); w.in(text) {
+		if w.wait(time.Second / 4); w.accepts(text) {
 			w.Fatal("the key is accepted again")
 		}
 	}
 }
 
+// The server remembers the revocation, and writes it back once the registry accepts writes.
 func TestRevocationSurvivesRollback(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*world, registry.Key){
-		"revoked": (*world).revoke,
-		"deleted": func(w *world, k registry.Key) {
+	for name, end := range map[string]func(*syncFixture, registry.Key){
+		"revoked": (*syncFixture).revoke,
+		"deleted": func(w *syncFixture, k registry.Key) {
 			w.apply(registry.Change{Keys: []registry.Write[registry.Key]{registry.Delete(k)}})
 		},
-		"rotated": func(w *world, k registry.Key) {
+		"rotated": func(w *syncFixture, k registry.Key) {
 			k.Expires = claim.FromTime(time.Now())
 			w.putKey(k)
 		},
-		"tenant deleting": func(w *world, _ registry.Key) { w.putTenant("shop", registry.TenantDeleting, 1) },
-		"tenant deleted":  func(w *world, _ registry.Key) { w.putTenant("shop", registry.TenantDeleted, 1) },
+		"tenant deleting": func(w *syncFixture, _ registry.Key) { w.putTenant("shop", registry.TenantDeleting, 1) },
+		"tenant deleted":  func(w *syncFixture, _ registry.Key) { w.putTenant("shop", registry.TenantDeleted, 1) },
 	} {
 		// The revision ends up below, at and above the one that the server knows.
 		for writes := range int64(3) {
 			t.Run(fmt.Sprintf("%s/%d writes since", name, writes), func(t *testing.T) {
 				t.Parallel()
 				store := &readOnly{}
-				inWorld(t, func(w *world, cfg *SyncConfig) { store.Registry, cfg.Registry = w.registry, store }, func(w *world) {
-					text, key := w.shop()
-					otherText, other := stored(0, "read")
+				withSyncer(t, func(w *syncFixture, cfg *SyncConfig) { store.Registry, cfg.Registry = w.registry, store }, func(w *syncFixture) {
+					text, key := w.addShop()
+					otherText, other := newKeyRow(0, "read")
 					w.putKey(other)
 					rollBack := w.registry.Backup()
 					w.wait(1500 * time.Millisecond)
@@ -91,20 +92,20 @@ func TestRevocationSurvivesRollback(t *testing.T) {
 					for n := range writes {
 						w.putTenant("shop", active, 1+n)
 					}
-					w.staysRejected(text)
-					if !w.inAfterRestart(text) {
+					w.checkStaysRejected(text)
+					if !w.acceptsAfterRestart(text) {
 						w.Fatal("the rollback did not lose the revocation")
 					}
 
 					store.writable.Store(true)
-					newText, created := stored(1, "claim")
+					newText, created := newKeyRow(1, "claim")
 					w.putKey(created)
-					w.staysRejected(text)
-					if w.inAfterRestart(text) {
+					w.checkStaysRejected(text)
+					if w.acceptsAfterRestart(text) {
 						w.Error("the revocation was not written back")
 					}
-					if !w.in(otherText) || !w.in(newText) {
-						w.Errorf("unrelated key accepted: %v, new key accepted: %v", w.in(otherText), w.in(newText))
+					if !w.accepts(otherText) || !w.accepts(newText) {
+						w.Errorf("unrelated key accepted = %v, new key accepted = %v; want both", w.accepts(otherText), w.accepts(newText))
 					}
 				})
 			})
@@ -114,8 +115,8 @@ func TestRevocationSurvivesRollback(t *testing.T) {
 
 func TestRollbackKeepsRotationOverlap(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		text, key := w.shop()
+	withSyncer(t, nil, func(w *syncFixture) {
+		text, key := w.addShop()
 		rollBack := w.registry.Backup()
 		key.Expires = claim.FromTime(time.Now().Add(time.Minute))
 		w.putKey(key)
@@ -124,32 +125,32 @@ func TestRollbackKeepsRotationOverlap(t *testing.T) {
 		w.wait(time.Second)
 		rollBack() // loses the write-back before a Load has seen it
 		w.wait(10 * time.Second)
-		if !w.in(text) || !w.inAfterRestart(text) {
+		if !w.accepts(text) || !w.acceptsAfterRestart(text) {
 			w.Error("the key is rejected during its overlap")
 		}
-		if w.wait(time.Minute); w.in(text) || w.inAfterRestart(text) {
+		if w.wait(time.Minute); w.accepts(text) || w.acceptsAfterRestart(text) {
 			w.Error("the key is accepted after its overlap")
 		}
 	})
 }
 
 // A tenant that gets the ID of a lost one inherits neither its keys nor its deletion.
-func TestRollbackReusesTenantID(t *testing.T) {
+func TestReusedTenantIDInheritsNothingAfterARollback(t *testing.T) {
 	t.Parallel()
 	for _, state := range []registry.TenantState{active, registry.TenantDeleting} {
-		inHistory(t, 1, func(h *history) {
+		withRestoreFixture(t, 1, func(h *restoreFixture) {
 			rollBack := h.registry.Backup()
-			lostText, _ := h.shop()
+			lostText, _ := h.addShop()
 			h.putTenant("shop", state, 1)
 			h.wait(1500 * time.Millisecond)
 			rollBack()
-			h.job(2)
+			h.writeJobs(2)
 			h.putTenant("bank", active, 0)
-			text, key := stored(1, "claim")
+			text, key := newKeyRow(1, "claim")
 			h.putKey(key)
 			h.wait(time.Second / 2)
-			h.staysRejected(lostText)
-			if !h.in(text) {
+			h.checkStaysRejected(lostText)
+			if !h.accepts(text) {
 				h.Error("the new tenant's key is rejected")
 			}
 		})
@@ -160,15 +161,15 @@ func TestRollbackReusesTenantID(t *testing.T) {
 // as already revoked and write nothing.
 func TestReaderNoticesRollbackHiddenByJobs(t *testing.T) {
 	t.Parallel()
-	inHistory(t, 1, func(h *history) {
+	withRestoreFixture(t, 1, func(h *restoreFixture) {
 		h.stop()
-		_, key := h.shop()
+		_, key := h.addShop()
 		rollBack := h.registry.Backup()
 		h.revoke(key)
-		h.read()
+		h.poll()
 		rollBack()
-		h.job(2)
-		if h.read(); !h.reads.has(key.ID) {
+		h.writeJobs(2)
+		if h.poll(); !h.polled.accepts(key.ID) {
 			h.Error("the reader still has the lost row")
 		}
 	})

@@ -12,14 +12,14 @@ import (
 )
 
 // putConsumer stores the next version of a consumer of tenant 1.
-func (w *world) putConsumer(row registry.Consumer) {
+func (w *syncFixture) putConsumer(row registry.Consumer) {
 	w.Helper()
 	row.Tenant, row.Head = 1, w.storedConsumer(row.Name).Head
 	w.apply(registry.Change{Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}})
 	w.wait(1500 * time.Millisecond)
 }
 
-func (w *world) storedConsumer(name string) registry.Consumer {
+func (w *syncFixture) storedConsumer(name string) registry.Consumer {
 	w.Helper()
 	all, err := w.registry.Load(w.Context(), 0)
 	if err != nil {
@@ -42,8 +42,8 @@ func TestAliasesSurviveARollback(t *testing.T) {
 		deleted  = registry.Consumer{Name: "new", Retired: true}
 	)
 	for name, c := range map[string]struct {
-		kept, lost, later []registry.Consumer
-		want              string
+		kept, lost, later []registry.Consumer // written before the backup, after it, and after the restore
+		want              string              // the stored name that "new" resolves to
 	}{
 		"a rename":                  {lost: []registry.Consumer{alias}, want: "old"},
 		"a deletion and a rename":   {kept: []registry.Consumer{declared}, lost: []registry.Consumer{deleted, alias}, want: "old"},
@@ -54,13 +54,13 @@ func TestAliasesSurviveARollback(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inWorld(t, nil, func(w *world) {
+			withSyncer(t, nil, func(w *syncFixture) {
 				put := func(rows []registry.Consumer) {
 					for _, row := range rows {
 						w.putConsumer(row)
 					}
 				}
-				w.shop()
+				w.addShop()
 				put(c.kept)
 				restore := w.registry.Backup()
 				put(c.lost)
@@ -81,8 +81,8 @@ func TestAliasesSurviveARollback(t *testing.T) {
 func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 	t.Parallel()
 	rows := &readOnly{}
-	inWorld(t, func(_ *world, cfg *SyncConfig) { rows.Registry, cfg.Registry = cfg.Registry, rows }, func(w *world) {
-		w.shop()
+	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { rows.Registry, cfg.Registry = cfg.Registry, rows }, func(w *syncFixture) {
+		w.addShop()
 		restore := w.registry.Backup()
 		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old"})
 		restore()
@@ -99,12 +99,12 @@ func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 
 func TestLostAliasIsNotWrittenBackOverRecords(t *testing.T) {
 	t.Parallel()
-	inWorld(t, func(_ *world, cfg *SyncConfig) {
+	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) {
 		cfg.List = func(context.Context, storage.List) (storage.Page, error) {
 			return storage.Page{Records: make([]claim.Record, 1)}, nil
 		}
-	}, func(w *world) {
-		w.shop()
+	}, func(w *syncFixture) {
+		w.addShop()
 		restore := w.registry.Backup()
 		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old", OnUnavailable: registry.PolicyOfAlias, Retired: true})
 		restore()
@@ -122,9 +122,9 @@ func TestLostAliasIsNotWrittenBackOverRecords(t *testing.T) {
 
 func TestLostAliasIsNotGivenToATenantThatReusesTheID(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
+	withSyncer(t, nil, func(w *syncFixture) {
 		restore := w.registry.Backup()
-		w.shop()
+		w.addShop()
 		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old"})
 		restore()
 		w.putTenant("other", active, 0)
@@ -135,23 +135,23 @@ func TestLostAliasIsNotGivenToATenantThatReusesTheID(t *testing.T) {
 	})
 }
 
-func TestOneLoadFindsWhatReusedACachedRevision(t *testing.T) {
+func TestOneRefreshLoadsChangesThatReuseACachedRevision(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		text, key := w.shop()
+	withSyncer(t, nil, func(w *syncFixture) {
+		text, key := w.addShop()
 		restore := w.registry.Backup()
-		(&history{world: w}).job(2)
+		(&restoreFixture{syncFixture: w}).writeJobs(2)
 		w.wait(1500 * time.Millisecond)
 		restore()
 		w.revoke(key)
-		m := &marker{T: w.T, rows: w.registry.RegistryModel}
+		m := &markWriter{T: w.T, rows: w.registry.RegistryModel}
 		m.mark(&Marks{}, RestoreMark{At: 5})
 		if err := w.sync.Refresh(w.Context()); err != nil {
 			t.Fatal(err)
 		}
 		shop, _ := w.dir.Tenant("shop")
-		if marks := shop.Basis("c").Marks; w.in(text) || !w.dir.Table().Restored().Open || len(marks) != 1 {
-			t.Errorf("key accepted: %t, marks: %v; want the revocation and the mark", w.in(text), marks)
+		if marks := shop.Basis("c").Marks; w.accepts(text) || !w.dir.Table().Restored().Open || len(marks) != 1 {
+			t.Errorf("key accepted: %t, marks: %v; want the revocation and the mark", w.accepts(text), marks)
 		}
 	})
 }

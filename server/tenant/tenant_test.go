@@ -23,8 +23,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var now = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-// one builds the table of a tenant with a single consumer, "c".
-func one(c ConsumerConfig) (*Consumer, error) {
+// buildConsumer validates a configuration as the only consumer of a tenant.
+func buildConsumer(c ConsumerConfig) (*Consumer, error) {
 	c.Name = "c"
 	table, err := NewTable([]Config{{ID: 1, Name: "shop", Consumers: []ConsumerConfig{c}}})
 	if err != nil {
@@ -35,7 +35,7 @@ func one(c ConsumerConfig) (*Consumer, error) {
 	return built, err
 }
 
-// manyLabels are n different ones.
+// manyLabels returns n distinct labels.
 func manyLabels(n int) (all []string) {
 	for i := range n {
 		all = append(all, fmt.Sprint("l", i))
@@ -43,15 +43,14 @@ func manyLabels(n int) (all []string) {
 	return all
 }
 
-// TestPolicyRules: one row per rule, at the limit and beyond it.
-func TestPolicyRules(t *testing.T) {
+func TestPolicyValuesAreAcceptedUpToTheirLimitsOnly(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	rows := []struct {
-		name   string
-		within []ConsumerConfig
-		beyond []ConsumerConfig
-		says   string
+		name    string
+		valid   []ConsumerConfig
+		invalid []ConsumerConfig
+		wantErr string
 	}{
 		{
 			"window", []ConsumerConfig{{Window: time.Second}, {Window: 400 * day}},
@@ -95,41 +94,40 @@ func TestPolicyRules(t *testing.T) {
 		},
 	}
 	for _, row := range rows {
-		for i, c := range row.within {
-			if _, err := one(c); err != nil {
-				t.Errorf("%s, within %d: %v", row.name, i, err)
+		for i, c := range row.valid {
+			if _, err := buildConsumer(c); err != nil {
+				t.Errorf("%s: valid config %d was rejected: %v", row.name, i, err)
 			}
 		}
-		for i, c := range row.beyond {
-			if _, err := one(c); err == nil || !strings.Contains(err.Error(), row.says) && !strings.Contains(err.Error(), "must be set together") {
-				t.Errorf("%s, beyond %d: %v", row.name, i, err)
+		for i, c := range row.invalid {
+			if _, err := buildConsumer(c); err == nil || !strings.Contains(err.Error(), row.wantErr) && !strings.Contains(err.Error(), "must be set together") {
+				t.Errorf("%s: invalid config %d: error = %v, want %q", row.name, i, err, row.wantErr)
 			}
 		}
 	}
 }
 
-func TestDefaults(t *testing.T) {
+func TestUnsetPolicyValuesGetTheirDefaults(t *testing.T) {
 	t.Parallel()
-	c, err := one(ConsumerConfig{})
+	c, err := buildConsumer(ConsumerConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.Policy != claim.DefaultPolicy() || c.LeaseDefault != 30*time.Second || c.LeaseMax != 24*time.Hour || c.OnUnavailable != FailClosed ||
 		c.DigestRequired || c.AcceptNoCommonScheme || c.Sliding || c.GrantTooOld || c.EventTimeRequired || c.Labels != nil || c.Skew != 5*time.Minute || !reflect.DeepEqual(c.History, claim.History{Retention: 48 * time.Hour}) {
-		t.Errorf("defaults = %+v", c)
+		t.Errorf("empty config = %+v, want the defaults", c)
 	}
-	short, err := one(ConsumerConfig{Window: 4 * time.Hour, LeaseMax: 10 * time.Second})
+	short, err := buildConsumer(ConsumerConfig{Window: 4 * time.Hour, LeaseMax: 10 * time.Second})
 	if err != nil || short.Policy.Retention != 8*time.Hour || short.LeaseDefault != 10*time.Second {
-		t.Errorf("window 4 h = %+v, %v", short, err)
+		t.Errorf("window 4 h, longest lease 10 s = %+v, %v; want a retention of 8 h and a default lease of 10 s", short, err)
 	}
-	raised, err := one(ConsumerConfig{RetentionRaisedAt: now, RetentionRaisedFrom: time.Hour})
+	raised, err := buildConsumer(ConsumerConfig{RetentionRaisedAt: now, RetentionRaisedFrom: time.Hour})
 	if err != nil || !slices.Equal(raised.History.Raises, []claim.Raise{{At: claim.FromTime(now), From: time.Hour}}) {
-		t.Errorf("raised = %+v, %v", raised, err)
+		t.Errorf("raised retention = %+v, %v; want one raise in the history", raised, err)
 	}
 }
 
-// TestVersion changes with every value that a client could notice.
-func TestVersion(t *testing.T) {
+func TestPolicyVersionChangesWithEveryClientVisibleValue(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	for i, c := range []ConsumerConfig{
@@ -150,33 +148,32 @@ func TestVersion(t *testing.T) {
 		{EventTimeRequired: true},
 		{RetentionRaisedAt: now, RetentionRaisedFrom: time.Hour},
 	} {
-		built, err := one(c)
+		built, err := buildConsumer(c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if other, same := seen[built.Version]; same || len(built.Version) != 16 {
-			t.Errorf("policies %d and %d have version %q", i, other, built.Version)
+			t.Errorf("policies %d and %d have version %q, want distinct versions of 16 characters", i, other, built.Version)
 		}
 		seen[built.Version] = i
 	}
-	again, err := one(ConsumerConfig{Window: claim.WindowDefault})
+	again, err := buildConsumer(ConsumerConfig{Window: claim.WindowDefault})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, same := seen[again.Version]; !same {
 		t.Error("a default that is written out changes the version")
 	}
-	labelled, err := one(ConsumerConfig{Labels: []string{"b", "a"}})
+	labeled, err := buildConsumer(ConsumerConfig{Labels: []string{"b", "a"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if labelled.Version != again.Version || !slices.Equal(labelled.Labels, []string{"a", "b"}) {
-		t.Errorf("labels are no policy, and are sorted: %+v", labelled)
+	if labeled.Version != again.Version || !slices.Equal(labeled.Labels, []string{"a", "b"}) {
+		t.Errorf("labeled consumer = %+v, want an unchanged version and sorted labels", labeled)
 	}
 }
 
-// TestNewTableReportsAllFaults: one look repairs a file.
-func TestNewTableReportsAllFaults(t *testing.T) {
+func TestNewTableReportsAllValidationErrorsAtOnce(t *testing.T) {
 	t.Parallel()
 	_, good := NewKey("test")
 	table, err := NewTable([]Config{
@@ -187,25 +184,25 @@ func TestNewTableReportsAllFaults(t *testing.T) {
 		{ID: 3, Name: ""},
 	})
 	if table != nil || err == nil {
-		t.Fatal("a table full of faults was built")
+		t.Fatal("NewTable accepted an invalid configuration")
 	}
 	for _, want := range []string{
-		`tenant "shop": default policy: redelivery window 1ns`, "the default policy must not have a name or labels", // the name is named only where the policy is right
+		`tenant "shop": default policy: redelivery window 1ns`, "the default policy must not have a name or labels",
 		`consumer "a b": name must be`, `consumer "c": is declared twice`, `consumer "d": longest lease 1ns`, `consumer "d": default lease`,
 		`key "a_b": key ID must be`, `key "a_b": the SHA-256`, `id 1 is already used by tenant "shop"`, `tenant "shop" is configured twice`,
 		"this key ID is configured twice", "scopes 0x80 are unknown", `id 0 must be positive`, `tenants[4]: name ""`,
 	} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("the error does not say %q:\n%v", want, err)
+			t.Errorf("the error does not mention %q:\n%v", want, err)
 		}
 	}
-	// Who is not declared is not labelled.
+	// Only a declared consumer can have labels.
 	if _, err := NewTable([]Config{{ID: 1, Name: "shop", Default: ConsumerConfig{Labels: []string{"loadtest"}}}}); err == nil || !strings.Contains(err.Error(), "name or labels") {
-		t.Errorf("a default policy with labels: %v", err)
+		t.Errorf("a default policy with labels: error = %v, want one about name or labels", err)
 	}
 }
 
-func TestConsumer(t *testing.T) {
+func TestUndeclaredConsumerGetsTheDefaultUnlessTenantIsStrict(t *testing.T) {
 	t.Parallel()
 	table, err := NewTable([]Config{
 		{ID: 1, Name: "open", Default: ConsumerConfig{LeaseDefault: time.Minute}, Consumers: []ConsumerConfig{{Name: "known", Hold: true}}},
@@ -217,20 +214,20 @@ func TestConsumer(t *testing.T) {
 	open, _ := table.Tenant("open")
 	strict, _ := table.Tenant("strict")
 	if c, declared, err := open.Consumer("known"); err != nil || !declared || !c.Policy.Hold {
-		t.Errorf("declared = %+v, %v, %v", c, declared, err)
+		t.Errorf("declared consumer = %+v, %v, %v; want its HOLD policy", c, declared, err)
 	}
 	if c, declared, err := open.Consumer("other"); err != nil || declared || c.LeaseDefault != time.Minute {
-		t.Errorf("undeclared = %+v, %v, %v", c, declared, err)
+		t.Errorf("undeclared consumer = %+v, %v, %v; want the tenant's default", c, declared, err)
 	}
 	if c, _, err := strict.Consumer("other"); c != nil || !errors.Is(err, ErrUnknownConsumer) {
-		t.Errorf("strict = %+v, %v", c, err)
+		t.Errorf("undeclared consumer of a strict tenant = %+v, %v; want ErrUnknownConsumer", c, err)
 	}
 	if _, declared, err := strict.Consumer("known"); err != nil || !declared {
-		t.Errorf("strict, declared = %v, %v", declared, err)
+		t.Errorf("declared consumer of a strict tenant: declared = %v, error %v; want true and nil", declared, err)
 	}
 }
 
-func TestAuthenticate(t *testing.T) {
+func TestOnlyAnUnexpiredUnrevokedExactKeyAuthenticates(t *testing.T) {
 	t.Parallel()
 	text, key := NewKey("live")
 	claimOnly, key2 := NewKey("live")
@@ -246,20 +243,20 @@ func TestAuthenticate(t *testing.T) {
 	d := NewDirectory(table)
 	p, ok := d.Authenticate(text, now)
 	if !ok || p.Tenant.ID != 7 || p.KeyID != key.ID || p.Scopes != ScopeDefault {
-		t.Errorf("a good key = %+v, %v", p, ok)
+		t.Errorf("a valid key = %+v, %v; want tenant 7 with the default scopes", p, ok)
 	}
 	if p, ok := d.Authenticate(claimOnly, now); !ok || p.Scopes.Has(ScopeRead) || !p.Scopes.Has(ScopeClaim) {
-		t.Errorf("a key with one scope = %+v, %v", p, ok)
+		t.Errorf("a claim-only key = %+v, %v; want the claim scope without read", p, ok)
 	}
 	if _, ok := d.Authenticate(expiring, now.Add(-1)); !ok {
-		t.Error("refused before it expires")
+		t.Error("a key was refused just before its expiry")
 	}
-	for what, credential := range map[string]string{"expired": expiring, "revoked": revoked, "empty": "", "of nobody": func() string { s, _ := NewKey("live"); return s }()} {
+	for what, credential := range map[string]string{"expired": expiring, "revoked": revoked, "empty": "", "unknown": func() string { s, _ := NewKey("live"); return s }()} {
 		if p, ok := d.Authenticate(credential, now); ok || p != nil {
-			t.Errorf("%s: %+v", what, p)
+			t.Errorf("the %s key was accepted as %+v", what, p)
 		}
 	}
-	// Every other secret is refused, one character away included.
+	// A secret that differs in one character is refused, even with a valid checksum.
 	id, secret, _ := ParseKey(text)
 	for i := range secret {
 		changed := []byte(secret)
@@ -271,8 +268,7 @@ func TestAuthenticate(t *testing.T) {
 	}
 }
 
-// TestSwapUnderLoad: readers see the old table or the new one, whole.
-func TestSwapUnderLoad(t *testing.T) {
+func TestReadersSeeAConsistentTableDuringSwaps(t *testing.T) {
 	t.Parallel()
 	text, key := NewKey("test")
 	build := func(id claim.TenantID, name string) *Table {
@@ -290,7 +286,7 @@ func TestSwapUnderLoad(t *testing.T) {
 			for range 1000 {
 				p, ok := d.Authenticate(text, now)
 				if !ok || (p.Tenant.ID == 1) != (p.Tenant.Name == "a") {
-					t.Errorf("read %+v", p)
+					t.Errorf("principal = %+v, want one that is wholly from either table", p)
 					return
 				}
 			}
@@ -303,15 +299,15 @@ func TestSwapUnderLoad(t *testing.T) {
 	readers.Wait()
 }
 
-func TestKeyForm(t *testing.T) {
+func TestKeyFormatHasAChecksumThatCatchesTypos(t *testing.T) {
 	t.Parallel()
 	text, key := NewKey("live")
 	id, secret, ok := ParseKey(text)
 	if !ok || id != key.ID || sha256.Sum256([]byte(secret)) != key.SecretSHA256 || !strings.HasPrefix(text, "wf_live_"+id+"_") {
-		t.Fatalf("%q parses to %q, %v", text, id, ok)
+		t.Fatalf("ParseKey(%q) = %q, %v; want the key's ID and secret, after the prefix wf_live_", text, id, ok)
 	}
 	if strings.Contains(text, hex.EncodeToString(key.SecretSHA256[:4])) {
-		t.Error("the key shows its hash")
+		t.Error("the key's text contains its hash")
 	}
 	body := text[:strings.LastIndexByte(text, '_')]
 	if want := fmt.Sprintf("%s_%08x", body, crc32.ChecksumIEEE([]byte(body))); text != want {
@@ -321,24 +317,24 @@ func TestKeyForm(t *testing.T) {
 		t.Error("two keys are the same")
 	}
 	if odd, _ := NewKey("NOT an environment"); !strings.HasPrefix(odd, "wf_key_") {
-		t.Errorf("an odd environment makes %q", odd)
+		t.Errorf("an invalid environment name gives %q, want the prefix wf_key_", odd)
 	}
-	// Every single typing error is noticed without a look-up.
+	// ParseKey detects every single-character typo without a table lookup.
 	for i := range len(text) {
 		wrong := []byte(text)
 		wrong[i]++
 		if _, _, ok := ParseKey(string(wrong)); ok {
-			t.Errorf("%q parses", wrong)
+			t.Errorf("the mistyped key %q parses", wrong)
 		}
 	}
 	for i := range len(text) {
 		if _, _, ok := ParseKey(text[:i]); ok {
-			t.Errorf("%q parses", text[:i])
+			t.Errorf("the truncated key %q parses", text[:i])
 		}
 	}
 }
 
-// TestLookupsDoNotAllocate: they are on the path of every request.
+// Every request runs these lookups.
 func TestLookupsDoNotAllocate(t *testing.T) {
 	text, key := NewKey("test")
 	table, err := NewTable([]Config{{ID: 1, Name: "shop", Keys: []Key{key}, Consumers: []ConsumerConfig{{Name: "c"}}}})
@@ -346,22 +342,21 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := NewDirectory(table)
-	stranger, _ := NewKey("test")
+	unknownKey, _ := NewKey("test")
 	for name, f := range map[string]func(){
-		"good key":   func() { _, _ = d.Authenticate(text, now) },
-		"stranger":   func() { _, _ = d.Authenticate(stranger, now) },
-		"malformed":  func() { _, _ = d.Authenticate("wf_x", now) },
-		"declared":   func() { p, _ := d.Authenticate(text, now); _, _, _ = p.Tenant.Consumer("c") },
-		"undeclared": func() { p, _ := d.Authenticate(text, now); _, _, _ = p.Tenant.Consumer("other") },
+		"good key":    func() { _, _ = d.Authenticate(text, now) },
+		"unknown key": func() { _, _ = d.Authenticate(unknownKey, now) },
+		"malformed":   func() { _, _ = d.Authenticate("wf_x", now) },
+		"declared":    func() { p, _ := d.Authenticate(text, now); _, _, _ = p.Tenant.Consumer("c") },
+		"undeclared":  func() { p, _ := d.Authenticate(text, now); _, _, _ = p.Tenant.Consumer("other") },
 	} {
 		if n := testing.AllocsPerRun(100, f); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: %v allocations, want 0", name, n)
 		}
 	}
 }
 
-// FuzzParseKey: what parses has the form, and only a key that was made for the
-// table is let in.
+// Text that parses must be well-formed, and only the table's own key may authenticate.
 func FuzzParseKey(f *testing.F) {
 	text, key := NewKey("fuzz")
 	table, err := NewTable([]Config{{ID: 1, Name: "shop", Keys: []Key{key}}})
@@ -379,15 +374,15 @@ func FuzzParseKey(f *testing.F) {
 			parts := strings.Split(s, "_")
 			if len(parts) != 5 || parts[2] != id || parts[3] != secret || !validKeyID(id) || len(secret) != secretChars ||
 				parts[4] != checksum(strings.Join(parts[:4], "_")) {
-				t.Fatalf("%q parses to %q %q", s, id, secret)
+				t.Fatalf("the malformed key %q parses to %q %q", s, id, secret)
 			}
 		} else if id != "" || secret != "" {
-			t.Fatalf("%q does not parse, and leaves %q %q", s, id, secret)
+			t.Fatalf("%q does not parse, but ParseKey returned %q %q", s, id, secret)
 		}
-		// Another environment's prefix with a right checksum is the same secret.
-		_, in := d.Authenticate(s, now)
-		if want := ok && id == key.ID && sha256.Sum256([]byte(secret)) == key.SecretSHA256; in != want {
-			t.Fatalf("%q: let in = %v", s, in)
+		// The environment prefix is not part of the secret, so any prefix with a valid checksum works.
+		_, accepted := d.Authenticate(s, now)
+		if want := ok && id == key.ID && sha256.Sum256([]byte(secret)) == key.SecretSHA256; accepted != want {
+			t.Fatalf("%q: accepted = %v, want %v", s, accepted, want)
 		}
 	})
 }

@@ -9,14 +9,13 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// TestUnreadableRows: nobody is let in by a row that cannot be read any more, and
-// nothing is decided under what it said, or under the default policy; the others
-// go on. It is counted and logged, and back when it can be read again.
-func TestUnreadableRows(t *testing.T) {
+// The test corrupts a tenant, a consumer and a key in turn. The server must use neither the
+// row's old content nor a default. It counts and logs the row, and other rows keep working.
+func TestCorruptRowIsDisabledUntilItIsReadableAgain(t *testing.T) {
 	t.Parallel()
-	inWorld(t, nil, func(w *world) {
-		text, key := w.shop()
-		other, otherKey := stored(1, "claim")
+	withSyncer(t, nil, func(w *syncFixture) {
+		text, key := w.addShop()
+		other, otherKey := newKeyRow(1, "claim")
 		w.apply(registry.Change{
 			Keys:      []registry.Write[registry.Key]{registry.Put(otherKey)},
 			Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 1, Name: "a/b", Hold: true}), registry.Put(registry.Consumer{Tenant: 1, Name: "c"})},
@@ -27,12 +26,12 @@ func TestUnreadableRows(t *testing.T) {
 			registry.ConsumerRef(1, "a/b"):         `{"tenant":1,"name":"a/b","hold":true}`,
 			{Kind: registry.KindKey, Name: key.ID}: "",
 		}
-		// nudge gives a row a new version, so that it is loaded, and its document.
-		nudge := func(ref registry.Ref, doc string) {
+		// rewrite gives a row a new version, so that the server loads it. A doc replaces its stored JSON.
+		rewrite := func(ref registry.Ref, doc string) {
 			var c registry.Change
 			rows, err := w.registry.RegistryModel.Load(w.Context(), 0)
 			if err != nil || len(rows.Unreadable) > 0 {
-				w.Fatal(err, rows.Unreadable)
+				w.Fatalf("Load = %v with unreadable rows %v, want neither", err, rows.Unreadable)
 			}
 			switch ref.Kind {
 			case registry.KindTenant:
@@ -57,21 +56,21 @@ func TestUnreadableRows(t *testing.T) {
 			w.wait(2 * time.Second)
 		}
 		for ref := range good {
-			nudge(ref, `{"id":[],"tenant":[]}`)
+			rewrite(ref, `{"id":[],"tenant":[]}`)
 			shop, known := w.dir.Tenant("shop")
-			if known != (ref.Kind != registry.KindTenant) || w.in(text) != (ref.Kind == registry.KindConsumer) || w.in(other) != (ref.Kind != registry.KindTenant) {
-				w.Errorf("%s: tenant %v, its key %v, the other %v", ref, known, w.in(text), w.in(other))
+			if known != (ref.Kind != registry.KindTenant) || w.accepts(text) != (ref.Kind == registry.KindConsumer) || w.accepts(other) != (ref.Kind != registry.KindTenant) {
+				w.Errorf("corrupt %s: tenant found = %v, first key accepted = %v, second = %v; want only what depends on that row disabled", ref, known, w.accepts(text), w.accepts(other))
 			}
 			if ref.Kind == registry.KindConsumer {
 				if c, declared, err := shop.Consumer("a/b"); c != nil || !declared || !errors.Is(err, ErrFaultyConsumer) {
-					w.Errorf("%s: %+v, %v, %v", ref, c, declared, err)
+					w.Errorf("corrupt %s: consumer = %+v, %v, %v; want declared with ErrFaultyConsumer", ref, c, declared, err)
 				}
 				if c, declared, err := shop.Consumer("c"); c == nil || !declared || err != nil {
-					w.Errorf("beside %s: %+v, %v, %v", ref, c, declared, err)
+					w.Errorf("corrupt %s: the other consumer = %+v, %v, %v; want it usable", ref, c, declared, err)
 				}
 			}
 			if s := w.sync.Stats(); s.FaultyRows != 1 || w.sync.Ready() != nil || s.LoadFailures != 0 {
-				w.Errorf("%s: %+v, %v", ref, s, w.sync.Ready())
+				w.Errorf("corrupt %s: stats = %+v, Ready = %v; want 1 invalid row, no failed Loads and nil", ref, s, w.sync.Ready())
 			}
 			doc := good[ref]
 			if doc == "" {
@@ -82,81 +81,78 @@ func TestUnreadableRows(t *testing.T) {
 				doc = `{"id":"` + key.ID + `","tenant":1,"secret":"` + string(hash) + `","scopes":["claim"]}`
 			}
 			w.registry.Scribble(ref, doc)
-			nudge(ref, "")
+			rewrite(ref, "")
 			shop, known = w.dir.Tenant("shop")
-			if !known || !w.in(text) || !w.in(other) || w.sync.Stats().FaultyRows != 0 {
-				w.Fatalf("%s is readable again: %v, %v, %v, %+v", ref, known, w.in(text), w.in(other), w.sync.Stats())
+			if !known || !w.accepts(text) || !w.accepts(other) || w.sync.Stats().FaultyRows != 0 {
+				w.Fatalf("repaired %s: tenant found = %v, keys accepted = %v and %v, stats = %+v; want all true and no invalid rows", ref, known, w.accepts(text), w.accepts(other), w.sync.Stats())
 			}
 			if c, _, err := shop.Consumer("a/b"); err != nil || !c.Policy.Hold {
-				w.Errorf("%s is readable again: %+v, %v", ref, c, err)
+				w.Errorf("repaired %s: consumer = %+v, %v; want its HOLD policy", ref, c, err)
 			}
 		}
 		w.stop()
 		if n := strings.Count(w.log.String(), "invalid stored row"); n != len(good) {
-			w.Errorf("%d lines:\n%s", n, &w.log)
+			w.Errorf("%d log lines about invalid rows, want 3:\n%s", n, &w.log)
 		}
 	})
 }
 
-// TestUnreadableWithoutPlace: names that no row of ours has are counted, and
-// nothing else.
-func TestUnreadableWithoutPlace(t *testing.T) {
+func TestCorruptRowWithAMalformedNameIsOnlyCounted(t *testing.T) {
 	t.Parallel()
 	r := newRows(t, nil)
-	faults := r.Merge(&registry.Changes{Full: true, Revision: 1, Unreadable: []registry.Fault{
+	errs := r.Merge(&registry.Changes{Full: true, Revision: 1, Unreadable: []registry.Fault{
 		{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindConsumer, Name: "x"}}, Err: registry.ErrDocument},
 		{Stored: registry.Stored{Ref: registry.Ref{Kind: registry.KindTenant, Name: "1/c"}}, Err: registry.ErrDocument},
 	}})
-	if len(faults) != 2 || r.Faulty() != 2 || r.Table().byID.Len() != 0 {
-		t.Errorf("%v, %d", faults, r.Faulty())
+	if len(errs) != 2 || r.Faulty() != 2 || r.Table().byID.Len() != 0 {
+		t.Errorf("errors = %v with %d invalid rows, want 2 of each and no tenant", errs, r.Faulty())
 	}
 }
 
-// TestStale: only where it was asked for, and only while Loads fail.
-func TestStale(t *testing.T) {
+// An AgeMax of 0 turns the check off.
+func TestCacheIsStaleOnlyAfterLoadsFailForAgeMax(t *testing.T) {
 	t.Parallel()
-	for _, most := range []time.Duration{0, AgeMaxMin} {
-		inWorld(t, func(_ *world, cfg *SyncConfig) { cfg.AgeMax = most }, func(w *world) {
-			text, _ := w.shop()
+	for _, ageMax := range []time.Duration{0, AgeMaxMin} {
+		withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { cfg.AgeMax = ageMax }, func(w *syncFixture) {
+			text, _ := w.addShop()
 			w.wait(time.Minute)
 			if w.sync.Stale(time.Now()) {
-				t.Error("while Loads succeed")
+				t.Error("Stale = true while Loads succeed")
 			}
-			w.registry.set(func() { w.registry.mu.broken = registry.ErrInvalid })
+			w.registry.withLock(func() { w.registry.mu.loadErr = registry.ErrInvalid })
 			w.wait(AgeMaxMin - time.Second)
 			if w.sync.Stale(time.Now()) {
-				t.Error("too early")
+				t.Error("Stale = true before AgeMax has passed")
 			}
 			w.wait(2 * time.Second)
-			if w.sync.Stale(time.Now()) != (most > 0) || !w.in(text) {
-				t.Errorf("at most %v: stale %v", most, w.sync.Stale(time.Now()))
+			if w.sync.Stale(time.Now()) != (ageMax > 0) || !w.accepts(text) {
+				t.Errorf("AgeMax %v: Stale = %v, want true only if AgeMax is set, with the key still cached", ageMax, w.sync.Stale(time.Now()))
 			}
-			w.registry.set(func() { w.registry.mu.broken = nil })
+			w.registry.withLock(func() { w.registry.mu.loadErr = nil })
 			w.wait(2 * time.Second)
 			if w.sync.Stale(time.Now()) {
-				t.Error("when they succeed again")
+				t.Error("Stale = true after Loads have recovered")
 			}
 		})
 	}
 }
 
-// TestFirst: what it loaded is in force before Run, and is not loaded again.
-func TestFirst(t *testing.T) {
+func TestFirstLoadTakesEffectBeforeRunAndIsNotRepeated(t *testing.T) {
 	t.Parallel()
-	told := 0
-	inWorld(t, func(w *world, cfg *SyncConfig) {
-		text, _ := w.shop()
-		cfg.OnChange = func(*registry.Changes) { told++ }
+	notifications := 0
+	withSyncer(t, func(w *syncFixture, cfg *SyncConfig) {
+		text, _ := w.addShop()
+		cfg.OnChange = func(*registry.Changes) { notifications++ }
 		s, err := NewSyncer(*cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		c, err := s.First(w.Context())
-		if err != nil || s.Ready() != nil || !w.in(text) || len(c.Keys) != 1 || told != 1 || w.registry.asked() != 1 {
-			t.Errorf("%v, %v, %v, %+v, told %d, asked %d", err, s.Ready(), w.in(text), c, told, w.registry.asked())
+		if err != nil || s.Ready() != nil || !w.accepts(text) || len(c.Keys) != 1 || notifications != 1 || w.registry.loadCount() != 1 {
+			t.Errorf("First = %v, Ready = %v, accepted = %v, changes %+v, %d OnChange calls, %d Loads; want the key in effect after one of each", err, s.Ready(), w.accepts(text), c, notifications, w.registry.loadCount())
 		}
-		if err := s.load(w.Context(), time.Now()); err != nil || told != 1 {
-			t.Errorf("the next: %v, told %d", err, told)
+		if err := s.load(w.Context(), time.Now()); err != nil || notifications != 1 {
+			t.Errorf("the next load = %v with %d OnChange calls in total, want nil and 1", err, notifications)
 		}
-	}, func(*world) {})
+	}, func(*syncFixture) {})
 }

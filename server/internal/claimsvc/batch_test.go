@@ -10,25 +10,24 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-// echo is an answer; "?" is none.
+// echo is a result that repeats its request. "?" is a failed result.
 type echo string
 
 func (cs echo) Failed() bool { return cs == "?" }
 
-// TestBatchRun: items that are not valid fail where they stand and are not
-// asked about; the others are answered where they stand. What was asked is
-// used again only when everything was answered.
-func TestBatchRun(t *testing.T) {
+// "!" is an invalid item, and "?" fails in the store. The request buffer is cleared for
+// reuse only if no item failed in the store.
+func TestBatchSkipsInvalidItemsAndKeepsResultPositions(t *testing.T) {
 	t.Parallel()
-	for _, row := range []struct{ items, asked, answers, after []string }{
+	for _, row := range []struct{ items, executed, responses, bufferAfter []string }{
 		{nil, nil, []string{}, nil},
 		{[]string{"a", "b"}, []string{"a", "b"}, []string{"a", "b"}, []string{"", ""}},
 		{[]string{"!", "a", "!", "b"}, []string{"a", "b"}, []string{"items[0].f", "a", "items[2].f", "b"}, []string{"", ""}},
 		{[]string{"!", "!"}, nil, []string{"items[0].f", "items[1].f"}, nil},
 		{[]string{"a", "?", "b"}, []string{"a", "?", "b"}, []string{"a", "REASON_STORE_FULL", "b"}, []string{"a", "?", "b"}},
 	} {
-		answers := make([]string, len(row.items))
-		var asked, sent []string
+		responses := make([]string, len(row.items))
+		var executed, buffer []string
 		b := batch[string, string, echo]{
 			scratchPool: &sync.Pool{},
 			validate: func(m string, q *string) *fault.Fault {
@@ -38,7 +37,7 @@ func TestBatchRun(t *testing.T) {
 				return nil
 			},
 			execute: func(qs []string) (out []echo) {
-				sent, asked = qs, slices.Clone(qs)
+				buffer, executed = qs, slices.Clone(qs)
 				for _, q := range qs {
 					out = append(out, echo(q))
 				}
@@ -48,17 +47,17 @@ func TestBatchRun(t *testing.T) {
 				if a.Failed() {
 					return fault.New(warifuv1.Reason_REASON_STORE_FULL, "full")
 				}
-				answers[i] = *q
+				responses[i] = *q
 				return nil
 			},
 			fail: func(i int, f *fault.Fault) {
-				answers[i] = f.Field + strings.TrimPrefix(f.Reason.String(), "REASON_INVALID_FIELD")
+				responses[i] = f.Field + strings.TrimPrefix(f.Reason.String(), "REASON_INVALID_FIELD")
 			},
 		}
 		b.run(row.items)
-		if !slices.Equal(asked, row.asked) || !slices.Equal(answers, row.answers) || !slices.Equal(sent, row.after) {
-			t.Errorf("%q: asked %q, answered %q, %q left; want %q, %q, %q",
-				row.items, asked, answers, sent, row.asked, row.answers, row.after)
+		if !slices.Equal(executed, row.executed) || !slices.Equal(responses, row.responses) || !slices.Equal(buffer, row.bufferAfter) {
+			t.Errorf("items %q: executed %q, responses %q, buffer %q; want %q, %q, %q",
+				row.items, executed, responses, buffer, row.executed, row.responses, row.bufferAfter)
 		}
 	}
 }

@@ -25,9 +25,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestWhoIsSpared: while the store is away only claims need no slot, and not those
-// that are looked up first for the sake of a quota.
-func TestWhoIsSpared(t *testing.T) {
+// While the circuit breaker is open, a call that skips the store needs no concurrency slot.
+// A claim that might exceed a quota needs a store lookup first.
+func TestOnlyClaimsWithinQuotaSkipTheStoreInAnOutage(t *testing.T) {
 	t.Parallel()
 	quotas, err := quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }})
 	if err != nil {
@@ -41,41 +41,40 @@ func TestWhoIsSpared(t *testing.T) {
 		quotas    *quota.Quotas
 		want      bool
 	}{
-		"claims":               {overload.Claim, claims, quota.Limits{}, quotas, true},
-		"without quotas":       {overload.Claim, claims, quota.Limits{}, nil, true},
-		"batches":              {overload.Claim, batches, quota.Limits{Keys: claim.BatchItemsMax}, quotas, true},
-		"a claim that fits":    {overload.Claim, claims, quota.Limits{Keys: 1}, quotas, true},
-		"a batch that may not": {overload.Claim, batches, quota.Limits{Keys: claim.BatchItemsMax - 1}, quotas, false},
-		"completions":          {overload.Finish, warifuv1connect.ClaimServiceCompleteProcedure, quota.Limits{}, quotas, false},
-		"reads":                {overload.Read, warifuv1connect.ClaimServiceLookupProcedure, quota.Limits{}, nil, false},
-		"lists":                {overload.Console, warifuv1connect.ClaimAdminServiceListClaimsProcedure, quota.Limits{}, quotas, false},
+		"claims":                   {overload.Claim, claims, quota.Limits{}, quotas, true},
+		"without quotas":           {overload.Claim, claims, quota.Limits{}, nil, true},
+		"batches":                  {overload.Claim, batches, quota.Limits{Keys: claim.BatchItemsMax}, quotas, true},
+		"a claim that fits":        {overload.Claim, claims, quota.Limits{Keys: 1}, quotas, true},
+		"a batch that may not fit": {overload.Claim, batches, quota.Limits{Keys: claim.BatchItemsMax - 1}, quotas, false},
+		"completions":              {overload.Finish, warifuv1connect.ClaimServiceCompleteProcedure, quota.Limits{}, quotas, false},
+		"reads":                    {overload.Read, warifuv1connect.ClaimServiceLookupProcedure, quota.Limits{}, nil, false},
+		"lists":                    {overload.Console, warifuv1connect.ClaimAdminServiceListClaimsProcedure, quota.Limits{}, quotas, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := New(Config{Quotas: row.quotas, QuotaDefaults: row.limits})
 			call := &interceptor.Call{Method: &interceptor.Method{Class: row.class}, Principal: &tenant.Principal{Tenant: &tenant.Tenant{ID: 1}}}
 			if got := s.skipsStore(call, connect.Spec{Procedure: row.procedure}); got != row.want {
-				t.Errorf("spared: %v", got)
+				t.Errorf("skipsStore = %v, want %v", got, row.want)
 			}
 		})
 	}
 }
 
-// silent is a store that answers nobody, and a stream on which one message comes.
-type silent struct {
+// outageStub is both an unavailable store and a stream that receives an empty message.
+type outageStub struct {
 	storage.Store
 	connect.ServerStream
 }
 
-func (silent) Transition(context.Context, []claim.Transition) ([]storage.Found, error) {
+func (outageStub) Transition(context.Context, []claim.Transition) ([]storage.Found, error) {
 	return nil, storage.ErrUnavailable
 }
 
-func (silent) Receive(any) error { return nil }
+func (outageStub) Receive(any) error { return nil }
 
-// TestRoomWithoutSlot: claims that need no slot need room all the same, which
-// bounds the memory of their bodies.
-func TestRoomWithoutSlot(t *testing.T) {
+// The in-flight limit bounds the memory of request bodies, so it still applies.
+func TestClaimInAnOutageCountsAsInFlightButTakesNoSlot(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	b, err := breaker.New(breaker.Config{Clock: func() time.Time { now = now.Add(time.Second); return now }})
@@ -87,55 +86,54 @@ func TestRoomWithoutSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := New(Config{Limiter: limiter, Breaker: b})
-	held := func() (room int64, slots int) {
+	usageDuringClaim := func() (inFlight int64, slots int) {
 		handler := s.Limit()(func(_ context.Context, _ connect.Spec, stream connect.ServerStream) error {
 			err := stream.Receive(nil)
 			room, slots = limiter.InFlight(), limiter.Working()
 			return err
 		})
 		call := &interceptor.Call{Context: t.Context(), Method: &interceptor.Method{Class: overload.Claim}, Principal: &tenant.Principal{}}
-		if err := handler(call, connect.Spec{StreamType: connect.StreamTypeUnary}, silent{}); err != nil {
+		if err := handler(call, connect.Spec{StreamType: connect.StreamTypeUnary}, outageStub{}); err != nil {
 			t.Fatal(err)
 		}
-		return room, slots
+		return inFlight, slots
 	}
-	if room, slots := held(); room != 1 || slots != 1 {
-		t.Errorf("a claim has %d room and %d slots", room, slots)
+	if inFlight, slots := usageDuringClaim(); inFlight != 1 || slots != 1 {
+		t.Errorf("healthy store: %d in flight and %d slots, want 1 and 1", inFlight, slots)
 	}
-	for store := b.Watch(silent{}); !b.Away(); {
-		_, _ = store.Transition(t.Context(), make([]claim.Transition, 1)) // not answered
+	for store := b.Watch(outageStub{}); !b.Away(); {
+		_, _ = store.Transition(t.Context(), make([]claim.Transition, 1)) // fails until the breaker opens
 	}
-	if room, slots := held(); room != 1 || slots != 0 {
-		t.Errorf("while the store is away a claim has %d room and %d slots", room, slots)
+	if inFlight, slots := usageDuringClaim(); inFlight != 1 || slots != 0 {
+		t.Errorf("open breaker: %d in flight and %d slots, want 1 and 0", inFlight, slots)
 	}
 	if limiter.InFlight() != 0 {
-		t.Error("the room is not given back")
+		t.Error("a finished call still counts as in flight")
 	}
 }
 
-// TestAwayWithoutJournal: the caller is told when the next probe is due, and the
-// log why a FAIL_OPEN consumer is closed.
-func TestAwayWithoutJournal(t *testing.T) {
+// The response has the time of the breaker's next probe. The logged error names the missing journal.
+func TestFailOpenConsumerFailsClosedWithoutAJournal(t *testing.T) {
 	t.Parallel()
 	const after = 1234 * time.Millisecond
 	s := New(Config{})
-	cs := failOpenCall(t)
-	rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
-	as := []arbiter.Answered{{Err: apierr.BreakerOpen(after)}}
-	s.applyFailurePolicy(t.Context(), cs, &interceptor.Call{Principal: &tenant.Principal{}}, rs, as)
-	f := apierr.ForWrite(as[0].Err)
+	state := failOpenCall(t)
+	requests := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
+	results := []arbiter.Answered{{Err: apierr.BreakerOpen(after)}}
+	s.applyFailurePolicy(t.Context(), state, &interceptor.Call{Principal: &tenant.Principal{}}, requests, results)
+	f := apierr.ForWrite(results[0].Err)
 	if f.Reason != warifuv1.Reason_REASON_STORE_UNAVAILABLE || f.RetryAfter() != after || !f.NotApplied() {
-		t.Errorf("the answer is %+v", f)
+		t.Errorf("error = %+v, want STORE_UNAVAILABLE, not applied, with the breaker's retry delay", f)
 	}
 	if !errors.Is(f, breaker.ErrAway) || !errors.Is(f, storage.ErrUnavailable) || !strings.Contains(f.Error(), "journal") {
-		t.Errorf("the log has %q", f.Error())
+		t.Errorf("error = %q, want it to wrap ErrAway and ErrUnavailable and to mention the journal", f.Error())
 	}
 }
 
-// TestGoneCallerFailsClosed: UNPROTECTED is only for somebody who hears it.
-func TestGoneCallerFailsClosed(t *testing.T) {
+// A disconnected caller never receives UNPROTECTED, so the journal must not record a run for it.
+func TestOnlyAConnectedCallerFailsOpenAndIsJournaled(t *testing.T) {
 	t.Parallel()
-	gone, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	j, err := journal.New(journal.Config{Dir: filepath.Join(t.TempDir(), "journal"), Clock: time.Now})
 	if err != nil {
@@ -147,31 +145,31 @@ func TestGoneCallerFailsClosed(t *testing.T) {
 		}
 	}()
 	call := &interceptor.Call{Principal: &tenant.Principal{KeyID: "k"}, RequestID: "r"}
-	ask := func(ctx context.Context, j *journal.Journal) arbiter.Answered {
+	failClaim := func(ctx context.Context, j *journal.Journal) arbiter.Answered {
 		s := New(Config{Journal: j})
-		cs := failOpenCall(t)
-		rs := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
-		as := []arbiter.Answered{{Err: storage.ErrUnknown}}
-		s.applyFailurePolicy(ctx, cs, call, rs, as)
-		return as[0]
+		state := failOpenCall(t)
+		requests := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
+		results := []arbiter.Answered{{Err: storage.ErrUnknown}}
+		s.applyFailurePolicy(ctx, state, call, requests, results)
+		return results[0]
 	}
-	if a := ask(gone, j); a.Err == nil {
-		t.Error("a caller who is gone is unprotected")
+	if a := failClaim(canceled, j); a.Err == nil {
+		t.Error("a canceled call failed open, want an error")
 	}
-	if a := ask(t.Context(), nil); a.Err == nil || apierr.ForWrite(a.Err).Reason != warifuv1.Reason_REASON_OUTCOME_UNKNOWN {
-		t.Errorf("without a journal: %+v", a)
+	if a := failClaim(t.Context(), nil); a.Err == nil || apierr.ForWrite(a.Err).Reason != warifuv1.Reason_REASON_OUTCOME_UNKNOWN {
+		t.Errorf("without a journal: got %+v, want OUTCOME_UNKNOWN", a)
 	}
-	if a := ask(t.Context(), j); a.Err != nil || a.Decision != claim.Unprotected {
-		t.Errorf("a caller who is there: %+v", a)
+	if a := failClaim(t.Context(), j); a.Err != nil || a.Decision != claim.Unprotected {
+		t.Errorf("a connected caller got %+v, want UNPROTECTED", a)
 	}
 	entries := 0
 	for r, err := range j.All(0) {
 		if entries++; err != nil || r.Key.EventID != "e" || r.RequestID != "r" || r.KeyID != "k" {
-			t.Errorf("the journal has %+v, %v", r, err)
+			t.Errorf("journal entry = %+v (error %v), want event e, request r and key k", r, err)
 		}
 	}
 	if entries != 1 {
-		t.Errorf("the journal has %d entries", entries)
+		t.Errorf("the journal has %d entries, want 1", entries)
 	}
 }
 

@@ -13,13 +13,14 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
-func TestFailsOpen(t *testing.T) {
+// Failing open also needs the FAIL_OPEN policy, a client that allows it, and a connected caller.
+func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 	t.Parallel()
 	const overloaded = warifuv1.Reason_REASON_OVERLOADED
 	for _, row := range []struct {
 		err        error
-		opens      bool
-		reason     warifuv1.Reason // of the error, if the claim stays closed
+		failsOpen  bool
+		reason     warifuv1.Reason // of the error that a fail-closed claim returns
 		notApplied bool
 	}{
 		{storage.ErrUnavailable, true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
@@ -56,11 +57,11 @@ func TestFailsOpen(t *testing.T) {
 		{errors.New("unclassified"), false, warifuv1.Reason_REASON_INTERNAL, false},
 	} {
 		err := fmt.Errorf("claim: %w", row.err)
-		if got := failsOpen(failedClaim{err: err, policy: tenant.FailOpen}); got != row.opens {
-			t.Errorf("%v: fails open = %t", err, got)
+		if got := failsOpen(failedClaim{err: err, policy: tenant.FailOpen}); got != row.failsOpen {
+			t.Errorf("%v: failsOpen = %t, want %t", err, got, row.failsOpen)
 		}
 		if f := apierr.ForWrite(err); f.Reason != row.reason || f.NotApplied() != row.notApplied {
-			t.Errorf("%v: reason %v, not applied = %t", err, f.Reason, f.NotApplied())
+			t.Errorf("%v: reason %v, not applied = %t; want %v, %t", err, f.Reason, f.NotApplied(), row.reason, row.notApplied)
 		}
 		for _, c := range []failedClaim{
 			{err: err, policy: tenant.FailClosed},
@@ -68,7 +69,7 @@ func TestFailsOpen(t *testing.T) {
 			{err: err, policy: tenant.FailOpen, callerGone: true},
 		} {
 			if failsOpen(c) {
-				t.Errorf("%+v fails open", c)
+				t.Errorf("%+v fails open, want it to fail closed", c)
 			}
 		}
 	}

@@ -9,20 +9,20 @@ import (
 )
 
 func TestEntriesExpireWithTheRecord(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	const events = 2*batchEventsMax + 1
 	for i := range events {
-		w.duplicate(strconv.Itoa(i))
+		w.completeAndRedeliver(strconv.Itoa(i))
 	}
 	w.claim("0", claim.Mismatch, otherDigest)
-	w.save()
-	w.pass(retention - time.Microsecond)
-	w.expect("0", "DUPLICATE 1, MISMATCH 1")
+	w.flush()
+	w.advance(retention - time.Microsecond)
+	w.expectEntries("0", "DUPLICATE 1, MISMATCH 1")
 	w.clock.Advance(time.Microsecond)
-	w.expect("0", "")
+	w.expectEntries("0", "")
 	w.expectStored(1, events-1)
 	w.Log = w.newLog() // a restarted server finds the work
-	w.pass(0)
+	w.advance(0)
 	w.expectStored(0, 0)
 	if got := w.find(shop, "0").DroppedUntil; got != 0 {
 		t.Errorf("expiry moved DroppedUntil to %d", got)
@@ -30,123 +30,123 @@ func TestEntriesExpireWithTheRecord(t *testing.T) {
 }
 
 func TestEntriesOfExtendedRecordsStay(t *testing.T) {
-	w := newWorld(t)
-	w.duplicate("extended")
+	w := newFixture(t)
+	w.completeAndRedeliver("extended")
 	w.claim("doubt", claim.Granted, hold)
-	w.pass(lease)
+	w.advance(lease)
 	w.claim("doubt", claim.Doubtful)
-	w.save()
+	w.flush()
 	w.swap("extended", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, 5*retention })
-	w.pass(4 * retention)
-	w.expect("extended", "DUPLICATE 1")
-	w.pass(retention)
+	w.advance(4 * retention)
+	w.expectEntries("extended", "DUPLICATE 1")
+	w.advance(retention)
 	w.expectStored(1, 0)
-	w.pass(1000 * time.Hour)
-	w.expect("doubt", "IN_DOUBT 1")
+	w.advance(1000 * time.Hour)
+	w.expectEntries("doubt", "IN_DOUBT 1")
 	w.swap("doubt", claim.ResolveRetry, nil)
-	w.pass(time.Hour)
+	w.advance(time.Hour)
 	w.expectStored(0, 0)
 }
 
 func TestShortenedRetention(t *testing.T) {
-	w := newWorld(t)
-	w.duplicate("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
-	w.save()
+	w := newFixture(t)
+	w.completeAndRedeliver("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
+	w.flush()
 	w.swap("e", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, retention })
-	w.pass(retention)
-	w.expect("e", "")
-	w.pass(recheckMax)
+	w.advance(retention)
+	w.expectEntries("e", "")
+	w.advance(recheckMax)
 	w.expectStored(0, 0)
 }
 
 func TestNewRecordAfterShortenedRetention(t *testing.T) {
-	w := newWorld(t)
-	w.duplicate("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
-	w.save()
+	w := newFixture(t)
+	w.completeAndRedeliver("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
+	w.flush()
 	w.swap("e", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, retention })
-	w.pass(retention)
-	w.duplicate("e")
-	w.save()
-	w.expect("e", "DUPLICATE 1")
+	w.advance(retention)
+	w.completeAndRedeliver("e")
+	w.flush()
+	w.expectEntries("e", "DUPLICATE 1")
 }
 
 func TestServerClockDiffersFromTheStores(t *testing.T) {
 	for _, skew := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.cfg.Clock = func() time.Time { return w.clock.Now().Add(skew) }
-		w.duplicate("e")
+		w.completeAndRedeliver("e")
 		w.claim("e", claim.Mismatch, otherDigest)
-		w.save()
-		w.pass(retention - time.Second)
-		w.expect("e", "DUPLICATE 1, MISMATCH 1")
-		w.pass(visitMax)
+		w.flush()
+		w.advance(retention - time.Second)
+		w.expectEntries("e", "DUPLICATE 1, MISMATCH 1")
+		w.advance(visitMax)
 		w.expectStored(0, 0)
 	}
 }
 
 func TestNewRecordStartsNewCounts(t *testing.T) {
 	for _, stored := range []bool{true, false} {
-		w := newWorld(t)
+		w := newFixture(t)
 		for range 2 {
 			w.clock.Advance(retention)
 			w.claim("e", claim.Granted, completed)
-			w.expect("e", "")
+			w.expectEntries("e", "")
 			w.claim("e", claim.Duplicate)
 			w.claim("e", claim.Mismatch, otherDigest)
 			if stored {
-				w.save()
+				w.flush()
 			}
 		}
-		w.save()
-		w.expect("e", "DUPLICATE 1, MISMATCH 1")
+		w.flush()
+		w.expectEntries("e", "DUPLICATE 1, MISMATCH 1")
 		w.expectStored(1, 0)
 	}
 }
 
 func TestForgetKeepsEntries(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.claim("e", claim.Granted, completed)
 	w.claim("e", claim.Mismatch, otherDigest)
-	w.save()
-	w.pass(time.Hour)
+	w.flush()
+	w.advance(time.Hour)
 	w.swap("e", claim.Forget, nil)
 	w.claim("e", claim.Granted, otherDigest, completed)
-	w.pass(retention - time.Minute)
-	w.expect("e", "MISMATCH 1")
-	w.pass(time.Minute)
+	w.advance(retention - time.Minute)
+	w.expectEntries("e", "MISMATCH 1")
+	w.advance(time.Minute)
 	w.expectStored(0, 0)
 }
 
 func TestTooOldIsKeptForTheRetention(t *testing.T) {
 	const day = 24 * time.Hour
 	for policy, want := range map[time.Duration]time.Duration{retention: day, 3 * day: 3 * day, 400 * day: 30 * day} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.claim("e", claim.TooOld, tooOld, func(r *claim.Request) { r.Policy.Retention = policy })
-		w.duplicate("e") // without an event time
-		w.save()
-		w.pass(want - time.Minute)
-		w.expect("e", "TOO_OLD 1")
-		w.pass(time.Minute)
+		w.completeAndRedeliver("e") // without an event time
+		w.flush()
+		w.advance(want - time.Minute)
+		w.expectEntries("e", "TOO_OLD 1")
+		w.advance(time.Minute)
 		w.expectStored(0, 0)
 	}
 }
 
 func TestCleanupFindsAnotherServersEntries(t *testing.T) {
-	w := newWorld(t)
-	w.pass(0)
+	w := newFixture(t)
+	w.advance(0)
 	stopped := w.newLog()
 	w.claim("e", claim.Granted, completed)
 	w.send(stopped, newRequest("e"), claim.Duplicate)
 	w.must(stopped.drain(t.Context()))
-	w.pass(retention)
+	w.advance(retention)
 	w.expectStored(0, 0)
 }
 
 func TestIdleInstallation(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.tenants = 1000
-	w.duplicate("e")
-	w.save()
+	w.completeAndRedeliver("e")
+	w.flush()
 	w.activity.reads, w.activity.writes = 0, 0
 	for range visitMax / time.Second {
 		w.must(w.flush(t.Context(), 1))

@@ -18,7 +18,7 @@ import (
 )
 
 func TestEntries(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	start := w.now()
 	first := newRequest("e", completed)
 	w.send(w.Log, first, claim.Granted)
@@ -35,7 +35,7 @@ func TestEntries(t *testing.T) {
 	w.claim("e", claim.TooOld, tooOld, consumer("billing"))
 	w.claim("e2", claim.TooOld, tooOld)
 	w.claim("e", claim.TooOld, tooOld, tenant(2))
-	w.save()
+	w.flush()
 
 	now := w.now()
 	want := Found{Entries: []Entry{
@@ -57,21 +57,21 @@ func TestEntries(t *testing.T) {
 }
 
 func TestNoteCopiesStrings(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	memory := []byte("abcd")
 	shared := func(i int) string { return unsafe.String(&memory[i], 1) }
 	w.claim(shared(0), claim.TooOld, tooOld, consumer(shared(1)), func(r *claim.Request) {
 		r.Caller = claim.Caller{KeyID: shared(2), Worker: shared(3)}
 	})
 	copy(memory, "xxxx")
-	w.save()
+	w.flush()
 	if got := w.find(shop, "a").Entries; len(got) != 1 || got[0].Consumer != "b" || got[0].Caller != (claim.Caller{KeyID: "c", Worker: "d"}) {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestTakeoverCountsOnce(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.claim("e", claim.Granted)
 	for n := 1; n <= 2*fencesMax; n++ {
 		w.clock.Advance(lease)
@@ -79,9 +79,9 @@ func TestTakeoverCountsOnce(t *testing.T) {
 		w.send(w.Log, r, claim.Granted)
 		w.send(w.Log, r, claim.Granted)
 		w.send(other, r, claim.Granted)
-		w.save()
+		w.flush()
 		w.must(other.drain(t.Context()))
-		w.expect("e", fmt.Sprint("GRANTED ", n))
+		w.expectEntries("e", fmt.Sprint("GRANTED ", n))
 	}
 }
 
@@ -89,7 +89,7 @@ func TestTakeoverCountsOnce(t *testing.T) {
 // or are applied only after the server has given up on them.
 func TestCountsAreExact(t *testing.T) {
 	for seed := range uint64(20) {
-		w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
+		w, random := newFixture(t), rand.New(rand.NewPCG(seed, 0))
 		logs := []*Log{w.Log, w.newLog(), w.newLog()}
 		var late []activity.Batch
 		w.activity.write = func(ctx context.Context, b activity.Batch) (bool, error) {
@@ -112,7 +112,7 @@ func TestCountsAreExact(t *testing.T) {
 		}
 		var sent [4]int
 		for i := range sent {
-			w.duplicate(strconv.Itoa(i))
+			w.completeAndRedeliver(strconv.Itoa(i))
 			sent[i]++
 		}
 		for range 300 {
@@ -131,7 +131,7 @@ func TestCountsAreExact(t *testing.T) {
 			w.must(l.drain(t.Context()))
 		}
 		for i, n := range sent {
-			w.expect(strconv.Itoa(i), fmt.Sprint("DUPLICATE ", n))
+			w.expectEntries(strconv.Itoa(i), fmt.Sprint("DUPLICATE ", n))
 		}
 		w.expectStored(0, len(sent))
 		if w.find(shop, "0").DroppedUntil != 0 || t.Failed() {
@@ -141,8 +141,8 @@ func TestCountsAreExact(t *testing.T) {
 }
 
 func TestForgottenWriterDoesNotCountTwice(t *testing.T) {
-	w := newWorld(t)
-	w.duplicate("e")
+	w := newFixture(t)
+	w.completeAndRedeliver("e")
 	w.activity.write = func(ctx context.Context, b activity.Batch) (bool, error) {
 		_, err := w.activity.Memory.Write(ctx, b)
 		return false, errors.Join(err, storage.ErrUnknown)
@@ -156,15 +156,15 @@ func TestForgottenWriterDoesNotCountTwice(t *testing.T) {
 		w.send(other, newRequest("old", tooOld), claim.TooOld)
 		w.must(other.drain(t.Context()))
 	}
-	w.save()
-	w.expect("e", "DUPLICATE 1")
+	w.flush()
+	w.expectEntries("e", "DUPLICATE 1")
 	if got := w.find(shop, "e").DroppedUntil; got != w.now() {
 		t.Errorf("DroppedUntil is %d, though the server cannot know that its write was applied", got)
 	}
 }
 
 // flood notes duplicates of n distinct events.
-func (w *world) flood(id claim.TenantID, n int) {
+func (w *fixture) flood(id claim.TenantID, n int) {
 	r, a := newRequest("", tenant(id)), &claim.Answer{Decision: claim.Duplicate, ExpiresAt: w.now().Add(retention)}
 	for i := range n {
 		r.Key.EventID = "flood-" + strconv.Itoa(i)
@@ -173,7 +173,7 @@ func (w *world) flood(id claim.TenantID, n int) {
 }
 
 func TestFloodDisplacesNothing(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	const flooders = 2 * bufferMax / bufferTenantMax
 	for id := range claim.TenantID(flooders) {
 		w.flood(id+1, 2*bufferTenantMax)
@@ -182,7 +182,7 @@ func TestFloodDisplacesNothing(t *testing.T) {
 		t.Errorf("%d deltas are buffered", got)
 	}
 	const quiet = flooders + 1
-	w.duplicate("e", tenant(quiet))
+	w.completeAndRedeliver("e", tenant(quiet))
 	w.claim("e", claim.Granted)
 	w.claim("e", claim.Mismatch, otherDigest)
 	before := w.buffer.size[routine]
@@ -190,7 +190,7 @@ func TestFloodDisplacesNothing(t *testing.T) {
 	if stored := before - w.buffer.size[routine] + 1; stored != flushDeltasMax {
 		t.Errorf("one flush stored %d deltas, want %d", stored, flushDeltasMax)
 	}
-	w.expect("e", "MISMATCH 1")
+	w.expectEntries("e", "MISMATCH 1")
 	if got := w.find(shop, "e").DroppedUntil; got != w.now() {
 		t.Errorf("the flooding tenant's DroppedUntil is %d", got)
 	}
@@ -200,7 +200,7 @@ func TestFloodDisplacesNothing(t *testing.T) {
 }
 
 func TestTenantsTakeTurns(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	const tenants = 3 * flushTenantsMax
 	for range 3 {
 		for id := range claim.TenantID(tenants) {
@@ -219,9 +219,9 @@ func TestTenantsTakeTurns(t *testing.T) {
 }
 
 func TestOutageKeepsBoundedBuffer(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.activity.write = func(context.Context, activity.Batch) (bool, error) { return false, storage.ErrUnavailable }
-	w.duplicate("e")
+	w.completeAndRedeliver("e")
 	for range 3 {
 		if err := w.flush(t.Context(), 1); !errors.Is(err, storage.ErrUnavailable) {
 			t.Fatal(err)
@@ -233,8 +233,8 @@ func TestOutageKeepsBoundedBuffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.activity.write = nil
-	w.save()
-	w.expect("e", "DUPLICATE 4")
+	w.flush()
+	w.expectEntries("e", "DUPLICATE 4")
 	w.expectStored(0, bufferTenantMax)
 	if w.buffer.size != [classes]int{} {
 		t.Errorf("the empty buffer has size %v", w.buffer.size)
@@ -242,26 +242,26 @@ func TestOutageKeepsBoundedBuffer(t *testing.T) {
 }
 
 func TestOldestEventsAreEvicted(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.eventsMax = [classes]int64{problem: 2, routine: 3}
-	step := func() { w.save(); w.clock.Advance(time.Second) }
-	w.duplicate("reused")
+	step := func() { w.flush(); w.clock.Advance(time.Second) }
+	w.completeAndRedeliver("reused")
 	step()
 	w.claim("reused", claim.Mismatch, otherDigest)
 	step()
 	var times []claim.Time
 	for _, id := range []string{"a", "b", "c"} {
 		times = append(times, w.now())
-		w.duplicate(id)
+		w.completeAndRedeliver(id)
 		step()
 	}
 	w.claim("a", claim.Duplicate) // no longer the oldest
-	w.duplicate("d")
+	w.completeAndRedeliver("d")
 	step()
 	w.expectStored(1, 3)
-	w.expect("reused", "DUPLICATE 1, MISMATCH 1")
-	w.expect("a", "DUPLICATE 2")
-	w.expect("b", "")
+	w.expectEntries("reused", "DUPLICATE 1, MISMATCH 1")
+	w.expectEntries("a", "DUPLICATE 2")
+	w.expectEntries("b", "")
 	if got := w.find(shop, "b").DroppedUntil; got != times[1] {
 		t.Errorf("DroppedUntil is %d, want %d", got, times[1])
 	}
@@ -269,18 +269,18 @@ func TestOldestEventsAreEvicted(t *testing.T) {
 	w.claim("y", claim.TooOld, tooOld)
 	step()
 	w.expectStored(2, 3)
-	w.expect("reused", "")
+	w.expectEntries("reused", "")
 }
 
 // TestLargestWrite fills a batch with events that change class, each evicting another.
 func TestLargestWrite(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.eventsMax[problem] = batchEventsMax
 	for i := range batchEventsMax {
 		w.claim(fmt.Sprint("old-", i), claim.TooOld, tooOld)
-		w.duplicate(strconv.Itoa(i))
+		w.completeAndRedeliver(strconv.Itoa(i))
 	}
-	w.save()
+	w.flush()
 	w.clock.Advance(retention)
 	for i := range batchEventsMax {
 		w.claim(strconv.Itoa(i), claim.TooOld, tooOld)
@@ -290,20 +290,20 @@ func TestLargestWrite(t *testing.T) {
 }
 
 func TestDeletingTenantGetsNoRows(t *testing.T) {
-	w := newWorld(t)
-	w.duplicate("stored")
-	w.save()
-	w.duplicate("buffered")
+	w := newFixture(t)
+	w.completeAndRedeliver("stored")
+	w.flush()
+	w.completeAndRedeliver("buffered")
 	w.deleting, w.activity.writes = shop, 0
-	w.save()
-	w.pass(retention)
+	w.flush()
+	w.advance(retention)
 	if w.activity.writes != 0 {
 		t.Errorf("%d writes", w.activity.writes)
 	}
 }
 
 func TestRunFlushesWhenItStops(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.flood(shop, bufferTenantMax)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -318,7 +318,7 @@ func TestRunFlushesWhenItStops(t *testing.T) {
 }
 
 func TestNoteDoesNotAllocate(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.flood(shop, bufferTenantMax)
 	duplicate := &claim.Answer{Decision: claim.Duplicate, ExpiresAt: w.now().Add(retention)}
 	for eventID, a := range map[string]*claim.Answer{"granted": {Decision: claim.Granted}, "flood-0": duplicate, "dropped": duplicate} {
@@ -332,7 +332,7 @@ func TestNoteDoesNotAllocate(t *testing.T) {
 func BenchmarkNote(b *testing.B) {
 	for _, decision := range []claim.Decision{claim.Granted, claim.Duplicate} {
 		b.Run(decision.String(), func(b *testing.B) {
-			w := newWorld(b)
+			w := newFixture(b)
 			ids := make([]string, 100_000)
 			for i := range ids {
 				ids[i] = fmt.Sprintf("%036d", i)

@@ -21,7 +21,7 @@ func anyConsumer(string) bool { return true }
 
 // TestProblemsAgreeWithFind compares the list with all entries, some of them expired.
 func TestProblemsAgreeWithFind(t *testing.T) {
-	w, random := newWorld(t), rand.New(rand.NewPCG(1, 2))
+	w, random := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	const events = 60
 	names := []string{"a", "a", "a", "a", "b"}
 	for range 400 {
@@ -39,9 +39,9 @@ func TestProblemsAgreeWithFind(t *testing.T) {
 			w.send(w.Log, r, claim.Granted)
 		}
 		w.claim(r.Key.EventID, claim.Mismatch, consumer(r.Key.Consumer), otherDigest)
-		w.save()
+		w.flush()
 	}
-	w.save()
+	w.flush()
 	for _, include := range []func(string) bool{anyConsumer, func(name string) bool { return name == "b" }} {
 		var all []Problem
 		for i := range events {
@@ -67,13 +67,13 @@ func TestProblemsAgreeWithFind(t *testing.T) {
 
 func TestReadCostDoesNotGrow(t *testing.T) {
 	cost := func(events int) string {
-		w := newWorld(t)
+		w := newFixture(t)
 		for i := range events {
 			w.claim(strconv.Itoa(i), claim.TooOld, tooOld)
 		}
-		w.save()
+		w.flush()
 		w.activity.reads, w.activity.rowsRead = 0, 0
-		w.expect("1", "TOO_OLD 1")
+		w.expectEntries("1", "TOO_OLD 1")
 		if got, err := w.Problems(t.Context(), shop, 20, anyConsumer); err != nil || len(got) != 20 {
 			t.Fatalf("%d problems: %v", len(got), err)
 		}
@@ -85,34 +85,34 @@ func TestReadCostDoesNotGrow(t *testing.T) {
 }
 
 func TestFindReportsTooManyConsumers(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for i := range findConsumersMax + 1 {
 		w.claim("e", claim.TooOld, tooOld, consumer(strconv.Itoa(i)))
 	}
-	w.save()
+	w.flush()
 	if got := w.find(shop, "e"); len(got.Entries) != findConsumersMax || got.DroppedUntil != w.now() {
 		t.Errorf("%d entries, dropped until %d", len(got.Entries), got.DroppedUntil)
 	}
 }
 
 func TestUnreadableRows(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	overwrite := func(key string) {
 		guard := activity.Row{Key: "test " + key, Value: []byte{1}}
 		_, err := w.activity.Write(t.Context(), activity.Batch{Tenant: shop, Guard: guard, Puts: []activity.Row{{Key: key, Value: []byte{99}}}})
 		w.must(err)
 	}
-	w.duplicate("e")
-	w.save()
+	w.completeAndRedeliver("e")
+	w.flush()
 	overwrite(eventKey{"e", "orders"}.row())
 	if got := w.find(shop, "e"); len(got.Entries) != 0 || got.DroppedUntil != w.now() {
 		t.Errorf("an unreadable event: %+v", got)
 	}
 	w.eventsMax[routine] = 1
-	w.duplicate("other")
-	w.save()
-	w.expect("other", "DUPLICATE 1")
-	w.pass(retention)
+	w.completeAndRedeliver("other")
+	w.flush()
+	w.expectEntries("other", "DUPLICATE 1")
+	w.advance(retention)
 	w.expectStored(0, 0)
 
 	overwrite(headKey)

@@ -57,26 +57,26 @@ func (a *faultyActivity) Write(ctx context.Context, b activity.Batch) (bool, err
 	return a.Memory.Write(ctx, b)
 }
 
-// world is the stores that several logs share. The embedded Log is the first server's.
-type world struct {
+// fixture has the stores that several delivery logs share. The embedded Log is the first server's.
+type fixture struct {
 	*Log
 	t        testing.TB
 	clock    *storagetest.Clock
 	records  storage.Store
 	activity *faultyActivity
-	tenants  claim.TenantID // they are numbered from 1
+	tenants  claim.TenantID // how many; they are numbered from 1
 	deleting claim.TenantID
 }
 
-func newWorld(t testing.TB) *world {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	w := &world{t: t, clock: storagetest.NewClock(storagetest.Start), activity: &faultyActivity{}, tenants: 2}
+	w := &fixture{t: t, clock: storagetest.NewClock(storagetest.Start), activity: &faultyActivity{}, tenants: 2}
 	w.records = storagetest.NewModel(w.clock.Now, claim.SweepGrace)
 	w.Log = w.newLog()
 	return w
 }
 
-func (w *world) newLog() *Log {
+func (w *fixture) newLog() *Log {
 	return New(Config{
 		Activity: w.activity, Records: w.records, Clock: w.clock.Now, Logger: slog.New(slog.DiscardHandler),
 		Writable: func(id claim.TenantID) bool { return id != w.deleting },
@@ -90,24 +90,24 @@ func (w *world) newLog() *Log {
 	})
 }
 
-func (w *world) must(err error) {
+func (w *fixture) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-type edit = func(*claim.Request)
+type requestOption = func(*claim.Request)
 
 func completed(r *claim.Request)   { r.Record = &claim.Completion{Outcome: claim.Succeeded} }
 func otherDigest(r *claim.Request) { r.Digests[0].Value = []byte("other") }
 func tooOld(r *claim.Request)      { r.InsertBefore = 1 }
 func hold(r *claim.Request)        { r.Policy.Hold = true }
 
-func consumer(name string) edit     { return func(r *claim.Request) { r.Key.Consumer = name } }
-func tenant(id claim.TenantID) edit { return func(r *claim.Request) { r.Key.Tenant = id } }
+func consumer(name string) requestOption     { return func(r *claim.Request) { r.Key.Consumer = name } }
+func tenant(id claim.TenantID) requestOption { return func(r *claim.Request) { r.Key.Tenant = id } }
 
-func newRequest(eventID string, edits ...edit) *claim.Request {
+func newRequest(eventID string, edits ...requestOption) *claim.Request {
 	r := &claim.Request{
 		Key: claim.Key{Tenant: shop, Consumer: "orders", EventID: eventID}, Attempt: claim.AttemptID(uuid.New()),
 		Digests: []claim.Digest{{Scheme: "test", Value: []byte("same")}}, InsertBefore: claim.Never, Lease: lease,
@@ -119,8 +119,8 @@ func newRequest(eventID string, edits ...edit) *claim.Request {
 	return r
 }
 
-// send decides a claim as the arbiter does, and notes it in l.
-func (w *world) send(l *Log, r *claim.Request, want claim.Decision) {
+// send decides a claim as the arbiter does, checks the decision, and notes it in l.
+func (w *fixture) send(l *Log, r *claim.Request, want claim.Decision) {
 	w.t.Helper()
 	found, err := w.records.InsertOrGet(w.t.Context(), []claim.Request{*r})
 	w.must(err)
@@ -136,18 +136,18 @@ func (w *world) send(l *Log, r *claim.Request, want claim.Decision) {
 	l.Note(r, &step.Answer, w.now())
 }
 
-func (w *world) claim(eventID string, want claim.Decision, edits ...edit) {
+func (w *fixture) claim(eventID string, want claim.Decision, edits ...requestOption) {
 	w.t.Helper()
 	w.send(w.Log, newRequest(eventID, edits...), want)
 }
 
-func (w *world) duplicate(eventID string, edits ...edit) {
+func (w *fixture) completeAndRedeliver(eventID string, edits ...requestOption) {
 	w.t.Helper()
 	w.claim(eventID, claim.Granted, append(edits, completed)...)
 	w.claim(eventID, claim.Duplicate, edits...)
 }
 
-func (w *world) swap(eventID string, kind claim.SwapKind, change func(*claim.Swap)) {
+func (w *fixture) swap(eventID string, kind claim.SwapKind, change func(*claim.Swap)) {
 	w.t.Helper()
 	found, err := w.records.Get(w.t.Context(), []claim.Key{newRequest(eventID).Key})
 	w.must(err)
@@ -161,13 +161,13 @@ func (w *world) swap(eventID string, kind claim.SwapKind, change func(*claim.Swa
 	}
 }
 
-func (w *world) save() {
+func (w *fixture) flush() {
 	w.t.Helper()
 	w.must(w.drain(w.t.Context()))
 }
 
-// pass advances the clock and runs the cleanups that are then due.
-func (w *world) pass(d time.Duration) {
+// advance moves the clock and runs the cleanups that are then due.
+func (w *fixture) advance(d time.Duration) {
 	w.t.Helper()
 	w.clock.Advance(d)
 	for len(w.cleanups.due(&w.cfg, w.now())) > 0 {
@@ -175,15 +175,15 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-func (w *world) find(id claim.TenantID, eventID string) Found {
+func (w *fixture) find(id claim.TenantID, eventID string) Found {
 	w.t.Helper()
 	found, err := w.Find(w.t.Context(), id, eventID, "", "")
 	w.must(err)
 	return found
 }
 
-// expect checks the entries of one of shop's events, such as "DUPLICATE 2, MISMATCH 1".
-func (w *world) expect(eventID, want string) {
+// expectEntries checks the entries of one of shop's events, such as "DUPLICATE 2, MISMATCH 1".
+func (w *fixture) expectEntries(eventID, want string) {
 	w.t.Helper()
 	var got []string
 	for _, e := range w.find(shop, eventID).Entries {
@@ -194,7 +194,7 @@ func (w *world) expect(eventID, want string) {
 	}
 }
 
-func (w *world) rows(prefix string) int {
+func (w *fixture) countRows(prefix string) int {
 	w.t.Helper()
 	n := 0
 	for r := (activity.Range{Tenant: shop, From: prefix, To: prefix + "\xff", Limit: activity.RowsMax}); ; {
@@ -209,11 +209,11 @@ func (w *world) rows(prefix string) int {
 
 // expectStored checks how many of shop's events are stored, and that the head and
 // the indexes agree.
-func (w *world) expectStored(problems, others int) {
+func (w *fixture) expectStored(problems, others int) {
 	w.t.Helper()
 	h, _, err := w.readHead(w.t.Context(), shop)
 	w.must(err)
-	got := fmt.Sprint(w.rows(eventPrefix), w.rows(duePrefix), w.rows(classPrefix[problem]), w.rows(classPrefix[routine]), h.events)
+	got := fmt.Sprint(w.countRows(eventPrefix), w.countRows(duePrefix), w.countRows(classPrefix[problem]), w.countRows(classPrefix[routine]), h.events)
 	if want := fmt.Sprint(problems+others, problems+others, problems, others, []int{problems, others}); got != want {
 		w.t.Errorf("events, due index, class indexes and head: %s, want %s", got, want)
 	}

@@ -10,7 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestOnlyBookkeepingEventsLoseHold(t *testing.T) {
+// The SDKs store their own state, such as crash counts, as events under warifu/. Those
+// must never go into doubt, so they are exempt from HOLD and from the attempt limit.
+func TestOnlySDKBookkeepingEventsAreExemptFromHold(t *testing.T) {
 	t.Parallel()
 	hash := strings.Repeat("a0", 32)
 	strict := claim.Policy{Hold: true, AttemptsMax: 3, ResultBytesMax: 7}
@@ -20,7 +22,7 @@ func TestOnlyBookkeepingEventsLoseHold(t *testing.T) {
 		err = json.Unmarshal(data, &sdk)
 	}
 	if err != nil || len(sdk.Names) == 0 {
-		t.Fatalf("no names: %v", err)
+		t.Fatalf("the SDK vectors list no event names (error %v)", err)
 	}
 	cases := map[string]bool{"warifu/crash/order-1": false, "warifu/order/" + hash: false, "x/warifu/crash/" + hash: false, "warifu/crash/" + hash + "0": false}
 	cases["warifu/crash/"+hash+"/active"] = true
@@ -36,12 +38,13 @@ func TestOnlyBookkeepingEventsLoseHold(t *testing.T) {
 			want.HoldMax = claim.HoldMaxUnlimited
 		}
 		if got := policyFor(id, strict); got != want {
-			t.Errorf("%s: %+v", id, got)
+			t.Errorf("policy for %s = %+v, want %+v", id, got, want)
 		}
 	}
 }
 
-func TestOnlyTheElectionEventLosesHoldMax(t *testing.T) {
+// Workers elect one of themselves by claiming warifu/crash/HASH/active, and hold it indefinitely.
+func TestOnlyTheElectionEventMayBeHeldWithoutLimit(t *testing.T) {
 	t.Parallel()
 	hash := strings.Repeat("a0", 32)
 	for id, want := range map[string]time.Duration{
@@ -55,7 +58,7 @@ func TestOnlyTheElectionEventLosesHoldMax(t *testing.T) {
 		"order-1/active":                     time.Hour,
 	} {
 		if got := policyFor(id, claim.Policy{HoldMax: time.Hour}).HoldMax; got != want {
-			t.Errorf("%s: %v, want %v", id, got, want)
+			t.Errorf("HoldMax for %s = %v, want %v", id, got, want)
 		}
 	}
 }

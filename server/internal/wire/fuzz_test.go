@@ -12,7 +12,7 @@ import (
 
 const fuzzAttempt = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"
 
-// FuzzKey: what is taken for an event is what the contract says.
+// The validator must accept exactly the consumer names and event IDs that the API allows.
 func FuzzKey(f *testing.F) {
 	for _, seed := range []string{"", "order-7", "a\x00b", "\xff", strings.Repeat("é", 256), strings.Repeat("x", 513), "\u202e"} {
 		f.Add("orders", seed)
@@ -21,19 +21,19 @@ func FuzzKey(f *testing.F) {
 	shop := shopTenant(f)
 	f.Fuzz(func(t *testing.T, consumer, eventID string) {
 		v := &Validator{Tenant: shop, Principal: &tenant.Principal{Tenant: shop}}
-		key, bad := v.Key(consumer, eventID)
+		key, err := v.Key(consumer, eventID)
 		okConsumer := consumer != "" && len(consumer) <= claim.ConsumerCharsMax &&
 			strings.Trim(consumer, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._/-") == ""
 		okEvent := eventID != "" && len(eventID) <= claim.EventIDBytesMax && utf8.ValidString(eventID) && !strings.Contains(eventID, "\x00")
-		// Trim looks at the ends only: what is left inside is checked by rune.
+		// Trim checks only the ends, so check each rune as well.
 		for _, c := range consumer {
 			okConsumer = okConsumer && c < utf8.RuneSelf && nameRune(c)
 		}
-		if (bad == nil) != (okConsumer && okEvent) {
-			t.Fatalf("%q %q: %v", consumer, eventID, bad)
+		if (err == nil) != (okConsumer && okEvent) {
+			t.Fatalf("Key(%q, %q) = %v, want valid = %v", consumer, eventID, err, okConsumer && okEvent)
 		}
-		if bad == nil && (key != claim.Key{Tenant: 1, Consumer: consumer, EventID: eventID}) {
-			t.Fatalf("%q %q became %v", consumer, eventID, key)
+		if err == nil && (key != claim.Key{Tenant: 1, Consumer: consumer, EventID: eventID}) {
+			t.Fatalf("Key(%q, %q) = %v, want both unchanged under tenant 1", consumer, eventID, key)
 		}
 	})
 }
@@ -42,7 +42,7 @@ func nameRune(c rune) bool {
 	return strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._/-", c)
 }
 
-// FuzzAttempt: an attempt ID that is taken is written back as the same UUID.
+// An accepted attempt ID must be nonzero and format as the same UUID.
 func FuzzAttempt(f *testing.F) {
 	for _, seed := range []string{"", fuzzAttempt, strings.ToUpper(fuzzAttempt), strings.ReplaceAll(fuzzAttempt, "-", ""), strings.Repeat("-", 36), strings.Repeat("0", 32)} {
 		f.Add(seed)
@@ -54,15 +54,15 @@ func FuzzAttempt(f *testing.F) {
 		}
 		text := AttemptText(id)
 		if strings.ReplaceAll(strings.ToLower(s), "-", "") != strings.ReplaceAll(text, "-", "") || id.IsZero() {
-			t.Fatalf("%q became %q", s, text)
+			t.Fatalf("attempt ID %q formats as %q, want the same nonzero UUID", s, text)
 		}
 		if again, ok := parseAttempt(text); !ok || again != id {
-			t.Fatalf("%q does not read back", text)
+			t.Fatalf("the formatted ID %q does not parse to the same value", text)
 		}
 	})
 }
 
-// FuzzDigests: what is taken keeps the limits, and never more than was sent.
+// Accepted digests must be within the limits, and none may be added or dropped.
 func FuzzDigests(f *testing.F) {
 	f.Add("jcs-sha256/order.v2", []byte{1}, "raw", []byte{2}, uint8(2))
 	f.Add("a", []byte{}, "a", []byte{2}, uint8(9))
@@ -72,25 +72,25 @@ func FuzzDigests(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, scheme string, value []byte, other string, otherValue []byte, n uint8) {
-		var ms []*warifuv1.Digest
+		var digests []*warifuv1.Digest
 		for i := range int(n) {
-			ms = append(ms, &warifuv1.Digest{Scheme: scheme, Value: value})
+			digests = append(digests, &warifuv1.Digest{Scheme: scheme, Value: value})
 			scheme, value, other, otherValue = other, otherValue, scheme+string(rune('a'+i%26)), value
 		}
 		v, r, slab := &Validator{Tenant: shop, Principal: &tenant.Principal{Tenant: shop}, consumer: c}, &claim.Request{}, make([]claim.Digest, 0, claim.DigestsMax)
-		if bad := v.digests(ms, r, &slab); bad != nil {
+		if bad := v.digests(digests, r, &slab); bad != nil {
 			if bad.Limit == "" || !strings.HasPrefix(bad.Field, "digests") {
-				t.Fatalf("refused without field and limit: %v", bad)
+				t.Fatalf("the error names no digest field or no limit: %v", bad)
 			}
 			return
 		}
-		if len(r.Digests) != len(ms) || len(ms) > claim.DigestsMax {
-			t.Fatalf("%d digests became %d", len(ms), len(r.Digests))
+		if len(r.Digests) != len(digests) || len(digests) > claim.DigestsMax {
+			t.Fatalf("%d digests became %d, want the same number, at most DigestsMax", len(digests), len(r.Digests))
 		}
 		seen := map[string]bool{}
 		for _, d := range r.Digests {
 			if seen[d.Scheme] || d.Scheme == "" || !utf8.ValidString(d.Scheme) || len(d.Value) == 0 || len(d.Value) > claim.DigestBytesMax {
-				t.Fatalf("digest %v was taken", d)
+				t.Fatalf("the invalid or repeated digest %v was accepted", d)
 			}
 			seen[d.Scheme] = true
 		}

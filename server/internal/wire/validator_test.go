@@ -11,16 +11,15 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// TestWords: every word of package claim has one on the wire, and no two the
-// same.
-func TestWords(t *testing.T) {
+// The tables map package claim's enums to the protobuf enums. Only UNSPECIFIED may repeat.
+func TestEnumTablesUseEveryWireValueExactlyOnce(t *testing.T) {
 	t.Parallel()
 	check := func(what string, wire []int32, wireNames map[int32]string, skip ...int32) {
 		t.Helper()
 		seen := map[int32]bool{}
 		for _, w := range wire {
 			if seen[w] && w != 0 {
-				t.Errorf("%s: %s twice", what, wireNames[w])
+				t.Errorf("%s: two values map to %s", what, wireNames[w])
 			}
 			seen[w] = true
 		}
@@ -29,7 +28,7 @@ func TestWords(t *testing.T) {
 		}
 		for number, name := range wireNames {
 			if !seen[number] {
-				t.Errorf("%s: nothing is %s", what, name)
+				t.Errorf("%s: no value maps to %s", what, name)
 			}
 		}
 	}
@@ -41,16 +40,15 @@ func TestWords(t *testing.T) {
 	check("omission", numbers(omissions[:]), warifuv1.ResultOmitted_name)
 }
 
-func numbers[E ~int32](words []E) (out []int32) {
-	for _, w := range words {
+func numbers[E ~int32](values []E) (out []int32) {
+	for _, w := range values {
 		out = append(out, int32(w))
 	}
 	return out
 }
 
-// TestWireTimes: equal times that follow each other are one message, and none
-// changes once it was given away.
-func TestWireTimes(t *testing.T) {
+// A message must not change once it has been returned.
+func TestEqualConsecutiveTimesShareOneMessage(t *testing.T) {
 	t.Parallel()
 	w := &Times{}
 	var spans []*durationpb.Duration
@@ -62,10 +60,10 @@ func TestWireTimes(t *testing.T) {
 	}
 	for i, s := range seconds {
 		if spans[i].GetSeconds() != s || instants[i].GetSeconds() != s {
-			t.Errorf("number %d is %v and %v, want %d s", i, spans[i], instants[i], s)
+			t.Errorf("item %d = %v and %v, want %d s", i, spans[i], instants[i], s)
 		}
 		if same := i > 0 && s == seconds[i-1]; same && (spans[i] != spans[i-1] || instants[i] != instants[i-1]) {
-			t.Errorf("number %d is not shared", i)
+			t.Errorf("item %d equals its predecessor but does not share its message", i)
 		}
 	}
 }
