@@ -45,7 +45,7 @@ func TestTraceHookWrapsEachBatch(t *testing.T) {
 		if _, has := ctx.Deadline(); !has {
 			t.Error("the store call's context has no deadline")
 		}
-		b, _ := ctx.Value(batchKey{}).(*told)
+		b, _ := ctx.Value(batchKey{}).(*tracedBatch)
 		storeCallBatch <- b
 		return nil
 	})

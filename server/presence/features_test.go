@@ -5,14 +5,15 @@ import (
 	"testing"
 )
 
-func TestRequireWaitsForEarlierReleases(t *testing.T) {
+// A feature may be used only when every server that has a heartbeat supports it.
+func TestRequireFailsWhileAnEarlierReleaseHasAHeartbeat(t *testing.T) {
 	t.Parallel()
-	w := newWorld()
+	w := newFixture()
 	p := &Presence{Config{Notes: w}}
-	again, end := w.server(t, "new", func() Report { return Report{Name: "new", Features: Current()} })
-	defer end()
+	heartbeat, stop := w.startServer(t, "new", func() Report { return Report{Name: "new", Features: Current()} })
+	defer stop()
 	if err := p.Require(t.Context(), ConsumerAliases); err != nil {
-		t.Fatalf("with only a current server: %v", err)
+		t.Fatalf("with only a current server: Require = %v, want nil", err)
 	}
 
 	if err := w.PutNote(t.Context(), notePrefix+"old", []byte(`{"name":"old","version":"v0"}`), ForgottenAfter); err != nil {
@@ -21,12 +22,12 @@ func TestRequireWaitsForEarlierReleases(t *testing.T) {
 	for _, state := range []string{"running", "silent"} {
 		unsupported, ok := errors.AsType[*UnsupportedError](p.Require(t.Context(), ConsumerAliases))
 		if !ok || unsupported.Server.ID != "old" {
-			t.Fatalf("with a %s server of an earlier release: got %v", state, unsupported)
+			t.Fatalf("with a %s server of an earlier release: got %v, want an UnsupportedError that names it", state, unsupported)
 		}
 		w.clock.Advance(ForgottenAfter / 2)
-		again()
+		heartbeat()
 	}
 	if err := p.Require(t.Context(), ConsumerAliases); err != nil {
-		t.Fatalf("after its heartbeat expired: %v", err)
+		t.Fatalf("after its heartbeat expired: Require = %v, want nil", err)
 	}
 }

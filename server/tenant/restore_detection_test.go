@@ -405,8 +405,8 @@ func TestCheckpointIsFoundAmongManyEntriesOfOneInstant(t *testing.T) {
 		for _, edit := range []func(*checkpoint){func(w *checkpoint) { w.revision = 2 }, func(w *checkpoint) { w.change[3]++ }, func(w *checkpoint) { w.at-- }} {
 			other := known
 			edit(&other)
-			if there, err := hasCheckpoint(h.Context(), h.registry, other); err != nil || there {
-				t.Errorf("hasCheckpoint(%+v) = %v, %v; want false", other, there, err)
+			if found, err := hasCheckpoint(h.Context(), h.registry, other); err != nil || found {
+				t.Errorf("hasCheckpoint(%+v) = %v, %v; want false", other, found, err)
 			}
 		}
 	})

@@ -32,16 +32,17 @@ func (s *endlessStore) List(_ context.Context, l storage.List) (storage.Page, er
 	return storage.Page{Records: []claim.Record{{State: claim.InDoubt, Attempt: 1}}, Cursor: []byte("more"), Scanned: scanned}, nil
 }
 
-func searchInVain(ctx context.Context, t *testing.T, s *Service) *matches {
+// searchWithoutMatches runs a search whose filter matches no record of endlessStore.
+func searchWithoutMatches(ctx context.Context, t *testing.T, s *Service) *matches {
 	t.Helper()
 	l := listing{List: storage.List{Limit: 50, Filter: storage.ListFilter{AttemptsMin: 2}}}
 	found, err := s.search(ctx, &wire.Actor{Call: &interceptor.Call{}}, &l)
 	if err != nil || found.nextPageToken == "" {
-		t.Errorf("found %+v, %v", found, err)
+		t.Errorf("search = %+v, %v; want a next page token", found, err)
 		return &matches{}
 	}
 	for rec := range found.all {
-		t.Errorf("%+v does not match", rec)
+		t.Errorf("the search returned %+v, which does not match the filter", rec)
 	}
 	return found
 }
@@ -60,10 +61,10 @@ func TestSearchFitsItsStepsToTheStoreAndTheDeadline(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), c.deadline)
 			defer cancel()
-			began := time.Now()
-			found := searchInVain(ctx, t, New(Config{Store: &endlessStore{perRecord: c.perRecord}, Tokens: pagetoken.New(nil)}))
-			if took := time.Since(began); took > c.tookMax || found.scanned < c.scannedMin {
-				t.Errorf("%+v: scanned %d in %v", c, found.scanned, took)
+			start := time.Now()
+			found := searchWithoutMatches(ctx, t, New(Config{Store: &endlessStore{perRecord: c.perRecord}, Tokens: pagetoken.New(nil)}))
+			if took := time.Since(start); took > c.tookMax || found.scanned < c.scannedMin {
+				t.Errorf("%v per record, deadline %v: scanned %d in %v, want at least %d in at most %v", c.perRecord, c.deadline, found.scanned, took, c.scannedMin, c.tookMax)
 			}
 		})
 	}
@@ -77,7 +78,7 @@ func TestSearchesTakeOneLargeStepAtATime(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 20 {
 			wg.Go(func() {
-				if searchInVain(t.Context(), t, s).scanned == 0 {
+				if searchWithoutMatches(t.Context(), t, s).scanned == 0 {
 					t.Error("a search made no progress")
 				}
 			})

@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// An operator retries a claim whose lease has expired under HOLD. A concurrent write that only
+// stores that in-doubt state is no conflict, but a concurrent forget is.
 func TestResolutionConflictsOnlyWithAVisibleChange(t *testing.T) {
 	t.Parallel()
 	for concurrent, want := range map[claim.SwapKind]claim.State{claim.PutInDoubt: claim.Released, claim.Forget: claim.Forgotten} {
@@ -19,7 +21,7 @@ func TestResolutionConflictsOnlyWithAVisibleChange(t *testing.T) {
 			Policy: claim.Policy{Hold: true, Retention: time.Hour},
 		}})
 		if err != nil || found[0].Err != nil {
-			t.Fatal(err, found)
+			t.Fatalf("InsertOrGet = %+v, %v", found, err)
 		}
 		now = now.Add(time.Minute)
 		read := found[0].Record
@@ -31,7 +33,7 @@ func TestResolutionConflictsOnlyWithAVisibleChange(t *testing.T) {
 
 		got := writeVerbs(t.Context(), store, []*claim.Verb{verb}, []claim.Swap{swap})[0]
 		if got.Err != nil || got.Record.State != want || got.Applied != (want == claim.Released) {
-			t.Errorf("after a concurrent %v: state %v, applied %v, error %v", concurrent, got.Record.State, got.Applied, got.Err)
+			t.Errorf("after a concurrent %v: state %v, applied %v, error %v; want state %v, applied only if released", concurrent, got.Record.State, got.Applied, got.Err, want)
 		}
 	}
 }

@@ -22,9 +22,9 @@ func savedAs(label, text string) string {
 
 // withResult returns the samples' file with a result on one line.
 func withResult(line int, result string, separator rune) string {
-	rows := table()
+	rows := sampleCells()
 	rows[line-1][slices.Index(rows[0], columnResult)] = result
-	return strings.ReplaceAll(join(rows, separator), "\n", "\r\n")
+	return strings.ReplaceAll(toCSV(rows, separator), "\n", "\r\n")
 }
 
 // In Shift-JIS, the second byte of ポ is a bar, and that of 表 a backslash.
@@ -51,7 +51,7 @@ func TestDeclaredEncodingKeepsTheResult(t *testing.T) {
 	}
 }
 
-func TestUndecodableTextIsNamedByLine(t *testing.T) {
+func TestUndecodableTextIsReportedWithItsLine(t *testing.T) {
 	t.Parallel()
 	const line = 3 // before the first sample that is not ASCII
 	type attempt struct{ declared, file string }
@@ -78,7 +78,7 @@ func TestByteOrderMarkOverridesTheDeclaration(t *testing.T) {
 	t.Parallel()
 	rows := readAs(t, "windows-1251", byteOrderMark+withResult(20, "оплачено", ','), 700)
 	if wantSamples(t, rows, Retry); rows[18].Result != "оплачено" {
-		t.Errorf("the result is %q", rows[18].Result)
+		t.Errorf("result = %q, want the UTF-8 text unchanged", rows[18].Result)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestUnusableEncodingsAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, label := range []string{"ansi", "iso-2022-jp", "iso-2022-kr", "x-user-defined"} {
 		if _, ok := ParseCharset(label); ok {
-			t.Errorf("accepted %s", label)
+			t.Errorf("ParseCharset accepted %s", label)
 		}
 	}
 }

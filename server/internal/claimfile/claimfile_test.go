@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A claim file is a CSV export of claims that an operator edits in a spreadsheet and uploads again.
+// A spreadsheet would alter markedIDs, so they get a text marker. escapedIDs need escape sequences.
 var (
 	plainIDs = []string{
 		"order-17", "INV-1001", "pi_3MtwBwLkdIwHu7ix28a3tqPa", "123e4567-e89b-12d3-a456-426614174000", "5f0c2a9e7b3d4c18a6e1f4b2d8c07a35",
@@ -45,8 +47,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// table returns the cells of the exported samples, with the action "retry" in each row.
-func table() [][]string {
+// sampleCells returns the cells of the exported samples, with the action "retry" in each row.
+func sampleCells() [][]string {
 	rows := must(csv.NewReader(bytes.NewReader(must(Write("shop", samples(), true))[len(byteOrderMark):])).ReadAll())
 	for _, row := range rows[1:] {
 		row[0] = "retry"
@@ -54,7 +56,7 @@ func table() [][]string {
 	return rows
 }
 
-func join(rows [][]string, separator rune) string {
+func toCSV(rows [][]string, separator rune) string {
 	var b strings.Builder
 	w := csv.NewWriter(&b)
 	w.Comma = separator
@@ -97,16 +99,17 @@ func wantSamples(t *testing.T, rows []Row, action Action) {
 	}
 	for i, row := range rows {
 		if row.Problem != "" || row.Key != want[i].Key || row.Fence != want[i].Fence || row.Action != action {
-			t.Errorf("%q was read as %+v", want[i].Key.EventID, row)
+			t.Errorf("%q was read as %+v, want its key, fence and action without a problem", want[i].Key.EventID, row)
 		}
 	}
 }
 
-func TestCellsCanBeLookedUp(t *testing.T) {
+// An operator must be able to search the sheet for an ID.
+func TestCellShowsTheIDWithAMarkerOnlyIfNeeded(t *testing.T) {
 	t.Parallel()
 	for _, id := range plainIDs {
 		if cell(id) != id {
-			t.Errorf("%q appears as %q", id, cell(id))
+			t.Errorf("%q appears as %q, want it unchanged", id, cell(id))
 		}
 	}
 	for _, id := range markedIDs {
@@ -119,20 +122,20 @@ func TestCellsCanBeLookedUp(t *testing.T) {
 // A program may split rows at any separator, and then ignores the quotes.
 func TestNoCellIsAFormula(t *testing.T) {
 	t.Parallel()
-	for piece := range strings.FieldsFuncSeq(join(table(), ','), func(r rune) bool { return strings.ContainsRune(separators+"\r\n", r) }) {
+	for piece := range strings.FieldsFuncSeq(toCSV(sampleCells(), ','), func(r rune) bool { return strings.ContainsRune(separators+"\r\n", r) }) {
 		if piece = strings.TrimLeft(piece, `" `); piece != "" && strings.ContainsAny(piece[:1], "=+-@") {
 			t.Errorf("%q can become a formula", piece)
 		}
 	}
 }
 
-func TestSavedForms(t *testing.T) {
+func TestEverySpreadsheetSaveFormatReadsBackTheSameRows(t *testing.T) {
 	t.Parallel()
-	plain := join(table(), ',')
+	plain := toCSV(sampleCells(), ',')
 	utf16 := func(order unicode.Endianness, mark unicode.BOMPolicy) string {
-		return must(unicode.UTF16(order, mark).NewEncoder().String(strings.ReplaceAll(join(table(), '\t'), "\n", "\r\n")))
+		return must(unicode.UTF16(order, mark).NewEncoder().String(strings.ReplaceAll(toCSV(sampleCells(), '\t'), "\n", "\r\n")))
 	}
-	rearranged := table()
+	rearranged := sampleCells()
 	slices.Reverse(rearranged[1:])
 	for i, row := range rearranged {
 		slices.Reverse(row)
@@ -140,9 +143,9 @@ func TestSavedForms(t *testing.T) {
 	}
 	header, body, _ := strings.Cut(plain, "\n")
 	for name, file := range map[string]string{
-		"plain": plain, "byte order mark": byteOrderMark + plain, "semicolons": "sep=;\n" + join(table(), ';'),
+		"plain": plain, "byte order mark": byteOrderMark + plain, "semicolons": "sep=;\n" + toCSV(sampleCells(), ';'),
 		"UTF-16 LE": utf16(unicode.LittleEndian, unicode.UseBOM), "UTF-16 BE": utf16(unicode.BigEndian, unicode.IgnoreBOM),
-		"CR": strings.ReplaceAll(plain, "\n", "\r"), "no last line end": strings.TrimSpace(plain), "rearranged": join(rearranged, ','),
+		"CR": strings.ReplaceAll(plain, "\n", "\r"), "no last line end": strings.TrimSpace(plain), "rearranged": toCSV(rearranged, ','),
 		"blank rows": "Incident 4711\n\n" + strings.ReplaceAll(plain, "\n", "\r\n\r\n,,,\r\n"), "opened as Windows-1252": fromWindows1252(plain),
 		"retyped": strings.ToUpper(strings.ReplaceAll(header, "_", " ")) + "\n" + strings.ReplaceAll(body, "retry,", " Retry ,"),
 	} {
@@ -160,14 +163,14 @@ func TestSavedForms(t *testing.T) {
 }
 
 // The files are the export after a real spreadsheet program. See testdata/README.md.
-func TestSpreadsheetRoundTrips(t *testing.T) {
+func TestFilesSavedByGnumericReadBackTheSameRows(t *testing.T) {
 	t.Parallel()
 	if !bytes.Equal(must(os.ReadFile("testdata/exported.csv")), must(Write("shop", samples(), true))) {
-		t.Error("the export has changed; make the files in testdata again")
+		t.Error("the export has changed; regenerate the files in testdata")
 	}
 	files := must(filepath.Glob("testdata/gnumeric-*"))
 	if len(files) == 0 {
-		t.Fatal("the files are missing")
+		t.Fatal("testdata has no gnumeric files")
 	}
 	for _, name := range files {
 		t.Run(filepath.Base(name), func(t *testing.T) {
@@ -178,11 +181,11 @@ func TestSpreadsheetRoundTrips(t *testing.T) {
 	}
 }
 
-func TestDamageIsNamedByLine(t *testing.T) {
+func TestCorruptRowIsReportedWithItsLine(t *testing.T) {
 	t.Parallel()
 	const action, id, consumer, fence, key = 0, 1, 2, 11, 12
 	number := 1 + len(plainIDs) // the row of the long number, which precedes that of 007
-	for name, damage := range map[string]func(row, next []string){
+	for name, corrupt := range map[string]func(row, next []string){
 		"rounded ID":        func(row, _ []string) { row[id] = "1.23457E+19" },
 		"ID of another row": func(row, next []string) { row[id] = next[id] },
 		"key of another":    func(row, next []string) { row[key] = next[key] },
@@ -193,31 +196,31 @@ func TestDamageIsNamedByLine(t *testing.T) {
 		"cut key":           func(row, _ []string) { row[key] = row[key][:len(row[key])-8] },
 		"unknown action":    func(row, _ []string) { row[action] = "done" },
 	} {
-		rows := table()
-		damage(rows[number], rows[number+1])
-		bad := slices.DeleteFunc(readAll(t, join(rows, ','), 1000), func(r Row) bool { return r.Problem == "" })
+		rows := sampleCells()
+		corrupt(rows[number], rows[number+1])
+		bad := slices.DeleteFunc(readAll(t, toCSV(rows, ','), 1000), func(r Row) bool { return r.Problem == "" })
 		if len(bad) != 1 || int(bad[0].Line) != number+1 {
-			t.Errorf("%s on line %d: got %+v", name, number+1, bad)
+			t.Errorf("%s on line %d: got %+v, want one problem on that line", name, number+1, bad)
 		}
 	}
 }
 
-func TestNoTypoInAKeyNamesAnotherGrant(t *testing.T) {
+func TestTypoInARowKeyNeverSelectsAnotherGrant(t *testing.T) {
 	t.Parallel()
 	c := samples()[0]
 	text := rowKey(c.Key, c.Fence)
 	for i := range text {
 		for _, r := range "abcdefghijklmnopqrstuvwxyz234567" {
 			if k, fence, ok := parseRowKey(text[:i] + string(r) + text[i+1:]); ok && (k != c.Key || fence != c.Fence) {
-				t.Fatalf("with %c at %d, the key names %v, %d", r, i, k, fence)
+				t.Fatalf("with %c at %d, the row key parses as another grant: %v, %d", r, i, k, fence)
 			}
 		}
 	}
 }
 
-func TestUnreadableFiles(t *testing.T) {
+func TestUnreadableFileGivesOneProblemWithItsLine(t *testing.T) {
 	t.Parallel()
-	plain := join(table(), ',')
+	plain := toCSV(sampleCells(), ',')
 	header, body, _ := strings.Cut(plain, "\n")
 	for name, c := range map[string]struct {
 		file string

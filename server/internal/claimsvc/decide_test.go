@@ -89,7 +89,7 @@ func TestClaimInAnOutageCountsAsInFlightButTakesNoSlot(t *testing.T) {
 	usageDuringClaim := func() (inFlight int64, slots int) {
 		handler := s.Limit()(func(_ context.Context, _ connect.Spec, stream connect.ServerStream) error {
 			err := stream.Receive(nil)
-			room, slots = limiter.InFlight(), limiter.Working()
+			inFlight, slots = limiter.InFlight(), limiter.Working()
 			return err
 		})
 		call := &interceptor.Call{Context: t.Context(), Method: &interceptor.Method{Class: overload.Claim}, Principal: &tenant.Principal{}}

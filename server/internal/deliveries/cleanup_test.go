@@ -8,6 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The delivery log keeps per-event counts of duplicates, takeovers and refusals. expectStored
+// counts the stored events with a problem, such as MISMATCH, and then the other events.
+
 func TestEntriesExpireWithTheRecord(t *testing.T) {
 	w := newFixture(t)
 	const events = 2*batchEventsMax + 1
@@ -15,7 +18,7 @@ func TestEntriesExpireWithTheRecord(t *testing.T) {
 		w.completeAndRedeliver(strconv.Itoa(i))
 	}
 	w.claim("0", claim.Mismatch, otherDigest)
-	w.flush()
+	w.saveAll()
 	w.advance(retention - time.Microsecond)
 	w.expectEntries("0", "DUPLICATE 1, MISMATCH 1")
 	w.clock.Advance(time.Microsecond)
@@ -25,7 +28,7 @@ func TestEntriesExpireWithTheRecord(t *testing.T) {
 	w.advance(0)
 	w.expectStored(0, 0)
 	if got := w.find(shop, "0").DroppedUntil; got != 0 {
-		t.Errorf("expiry moved DroppedUntil to %d", got)
+		t.Errorf("DroppedUntil = %d after normal expiry, want 0", got)
 	}
 }
 
@@ -35,7 +38,7 @@ func TestEntriesOfExtendedRecordsStay(t *testing.T) {
 	w.claim("doubt", claim.Granted, hold)
 	w.advance(lease)
 	w.claim("doubt", claim.Doubtful)
-	w.flush()
+	w.saveAll()
 	w.swap("extended", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, 5*retention })
 	w.advance(4 * retention)
 	w.expectEntries("extended", "DUPLICATE 1")
@@ -48,10 +51,10 @@ func TestEntriesOfExtendedRecordsStay(t *testing.T) {
 	w.expectStored(0, 0)
 }
 
-func TestShortenedRetention(t *testing.T) {
+func TestShortenedRetentionHidesAndThenRemovesEntries(t *testing.T) {
 	w := newFixture(t)
 	w.completeAndRedeliver("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
-	w.flush()
+	w.saveAll()
 	w.swap("e", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, retention })
 	w.advance(retention)
 	w.expectEntries("e", "")
@@ -59,24 +62,24 @@ func TestShortenedRetention(t *testing.T) {
 	w.expectStored(0, 0)
 }
 
-func TestNewRecordAfterShortenedRetention(t *testing.T) {
+func TestNewRecordAfterShortenedRetentionStartsNewCounts(t *testing.T) {
 	w := newFixture(t)
 	w.completeAndRedeliver("e", func(r *claim.Request) { r.Policy.Retention = 1000 * time.Hour })
-	w.flush()
+	w.saveAll()
 	w.swap("e", claim.Retain, func(s *claim.Swap) { s.Window, s.Retention = time.Hour, retention })
 	w.advance(retention)
 	w.completeAndRedeliver("e")
-	w.flush()
+	w.saveAll()
 	w.expectEntries("e", "DUPLICATE 1")
 }
 
-func TestServerClockDiffersFromTheStores(t *testing.T) {
+func TestEntriesExpireByStoreTimeDespiteServerClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
 		w := newFixture(t)
 		w.cfg.Clock = func() time.Time { return w.clock.Now().Add(skew) }
 		w.completeAndRedeliver("e")
 		w.claim("e", claim.Mismatch, otherDigest)
-		w.flush()
+		w.saveAll()
 		w.advance(retention - time.Second)
 		w.expectEntries("e", "DUPLICATE 1, MISMATCH 1")
 		w.advance(visitMax)
@@ -94,20 +97,20 @@ func TestNewRecordStartsNewCounts(t *testing.T) {
 			w.claim("e", claim.Duplicate)
 			w.claim("e", claim.Mismatch, otherDigest)
 			if stored {
-				w.flush()
+				w.saveAll()
 			}
 		}
-		w.flush()
+		w.saveAll()
 		w.expectEntries("e", "DUPLICATE 1, MISMATCH 1")
 		w.expectStored(1, 0)
 	}
 }
 
-func TestForgetKeepsEntries(t *testing.T) {
+func TestForgettingAnEventKeepsItsEntries(t *testing.T) {
 	w := newFixture(t)
 	w.claim("e", claim.Granted, completed)
 	w.claim("e", claim.Mismatch, otherDigest)
-	w.flush()
+	w.saveAll()
 	w.advance(time.Hour)
 	w.swap("e", claim.Forget, nil)
 	w.claim("e", claim.Granted, otherDigest, completed)
@@ -117,13 +120,14 @@ func TestForgetKeepsEntries(t *testing.T) {
 	w.expectStored(0, 0)
 }
 
-func TestTooOldIsKeptForTheRetention(t *testing.T) {
+// A TOO_OLD claim has no record to expire with.
+func TestTooOldEntryIsKeptForTheRetentionWithin1To30Days(t *testing.T) {
 	const day = 24 * time.Hour
 	for policy, want := range map[time.Duration]time.Duration{retention: day, 3 * day: 3 * day, 400 * day: 30 * day} {
 		w := newFixture(t)
 		w.claim("e", claim.TooOld, tooOld, func(r *claim.Request) { r.Policy.Retention = policy })
 		w.completeAndRedeliver("e") // without an event time
-		w.flush()
+		w.saveAll()
 		w.advance(want - time.Minute)
 		w.expectEntries("e", "TOO_OLD 1")
 		w.advance(time.Minute)
@@ -142,11 +146,11 @@ func TestCleanupFindsAnotherServersEntries(t *testing.T) {
 	w.expectStored(0, 0)
 }
 
-func TestIdleInstallation(t *testing.T) {
+func TestIdleCleanupReadsEachTenantOnceAndWritesNothing(t *testing.T) {
 	w := newFixture(t)
 	w.tenants = 1000
 	w.completeAndRedeliver("e")
-	w.flush()
+	w.saveAll()
 	w.activity.reads, w.activity.writes = 0, 0
 	for range visitMax / time.Second {
 		w.must(w.flush(t.Context(), 1))

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestEntries(t *testing.T) {
+func TestFindMergesServersCountsPerConsumerAndDecision(t *testing.T) {
 	w := newFixture(t)
 	start := w.now()
 	first := newRequest("e", completed)
@@ -35,7 +35,7 @@ func TestEntries(t *testing.T) {
 	w.claim("e", claim.TooOld, tooOld, consumer("billing"))
 	w.claim("e2", claim.TooOld, tooOld)
 	w.claim("e", claim.TooOld, tooOld, tenant(2))
-	w.flush()
+	w.saveAll()
 
 	now := w.now()
 	want := Found{Entries: []Entry{
@@ -44,14 +44,14 @@ func TestEntries(t *testing.T) {
 		{Consumer: "orders", Decision: claim.Mismatch, Count: 1, First: now, Last: now, Caller: claim.Caller{KeyID: "key"}},
 	}}
 	if diff := cmp.Diff(want, w.find(shop, "e")); diff != "" {
-		t.Error(diff)
+		t.Errorf("Find (-want +got):\n%s", diff)
 	}
 	for _, row := range []struct {
-		first, last string
+		first, last string // range of consumer names
 		want        int
 	}{{"billing", "billing", 1}, {"", "order", 1}, {"billing0", "", 2}, {"orders", "orders", 2}, {"p", "", 0}} {
 		if found, err := w.Find(t.Context(), shop, "e", row.first, row.last); err != nil || len(found.Entries) != row.want {
-			t.Errorf("%+v: %v, %v", row, found, err)
+			t.Errorf("consumers %q to %q: Find = %v, %v; want %d entries", row.first, row.last, found, err, row.want)
 		}
 	}
 }
@@ -64,13 +64,14 @@ func TestNoteCopiesStrings(t *testing.T) {
 		r.Caller = claim.Caller{KeyID: shared(2), Worker: shared(3)}
 	})
 	copy(memory, "xxxx")
-	w.flush()
+	w.saveAll()
 	if got := w.find(shop, "a").Entries; len(got) != 1 || got[0].Consumer != "b" || got[0].Caller != (claim.Caller{KeyID: "c", Worker: "d"}) {
-		t.Errorf("%+v", got)
+		t.Errorf("entries = %+v, want the original consumer b and caller c, d", got)
 	}
 }
 
-func TestTakeoverCountsOnce(t *testing.T) {
+// Each takeover is noted three times: twice on one server and once on another.
+func TestResentTakeoverCountsOnce(t *testing.T) {
 	w := newFixture(t)
 	w.claim("e", claim.Granted)
 	for n := 1; n <= 2*fencesMax; n++ {
@@ -79,15 +80,15 @@ func TestTakeoverCountsOnce(t *testing.T) {
 		w.send(w.Log, r, claim.Granted)
 		w.send(w.Log, r, claim.Granted)
 		w.send(other, r, claim.Granted)
-		w.flush()
+		w.saveAll()
 		w.must(other.drain(t.Context()))
 		w.expectEntries("e", fmt.Sprint("GRANTED ", n))
 	}
 }
 
-// TestCountsAreExact interleaves three servers whose writes fail, lose their response,
-// or are applied only after the server has given up on them.
-func TestCountsAreExact(t *testing.T) {
+// Three servers interleave writes that fail, lose their response, or are applied only
+// after the server has given up on them.
+func TestCountsStayExactDespiteFailedAndLateWrites(t *testing.T) {
 	for seed := range uint64(20) {
 		w, random := newFixture(t), rand.New(rand.NewPCG(seed, 0))
 		logs := []*Log{w.Log, w.newLog(), w.newLog()}
@@ -122,7 +123,7 @@ func TestCountsAreExact(t *testing.T) {
 			w.clock.Advance(time.Second)
 			if random.IntN(3) == 0 {
 				if err := l.flush(t.Context(), 1); err != nil && !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrUnavailable) {
-					t.Fatal(err)
+					t.Fatalf("flush = %v, want only injected errors", err)
 				}
 			}
 		}
@@ -140,7 +141,9 @@ func TestCountsAreExact(t *testing.T) {
 	}
 }
 
-func TestForgottenWriterDoesNotCountTwice(t *testing.T) {
+// A write's response is lost, and other servers then push its writer out of the tenant's
+// list of recent writers. DroppedUntil must report that counts may be missing.
+func TestUnverifiableWriteIsDroppedInsteadOfCountedTwice(t *testing.T) {
 	w := newFixture(t)
 	w.completeAndRedeliver("e")
 	w.activity.write = func(ctx context.Context, b activity.Batch) (bool, error) {
@@ -148,7 +151,7 @@ func TestForgottenWriterDoesNotCountTwice(t *testing.T) {
 		return false, errors.Join(err, storage.ErrUnknown)
 	}
 	if err := w.flush(t.Context(), 1); !errors.Is(err, storage.ErrUnknown) {
-		t.Fatal(err)
+		t.Fatalf("flush = %v, want ErrUnknown", err)
 	}
 	w.activity.write = nil
 	for range writersMax {
@@ -156,10 +159,10 @@ func TestForgottenWriterDoesNotCountTwice(t *testing.T) {
 		w.send(other, newRequest("old", tooOld), claim.TooOld)
 		w.must(other.drain(t.Context()))
 	}
-	w.flush()
+	w.saveAll()
 	w.expectEntries("e", "DUPLICATE 1")
 	if got := w.find(shop, "e").DroppedUntil; got != w.now() {
-		t.Errorf("DroppedUntil is %d, though the server cannot know that its write was applied", got)
+		t.Errorf("DroppedUntil = %d, want now, because the server cannot know whether its write was applied", got)
 	}
 }
 
@@ -172,14 +175,14 @@ func (w *fixture) flood(id claim.TenantID, n int) {
 	}
 }
 
-func TestFloodDisplacesNothing(t *testing.T) {
+func TestDuplicateFloodDisplacesNoProblemsOrOtherTenants(t *testing.T) {
 	w := newFixture(t)
 	const flooders = 2 * bufferMax / bufferTenantMax
 	for id := range claim.TenantID(flooders) {
 		w.flood(id+1, 2*bufferTenantMax)
 	}
 	if got := w.buffer.size[routine]; got > bufferMax+flooders*bufferReserved {
-		t.Errorf("%d deltas are buffered", got)
+		t.Errorf("%d deltas are buffered, want at most the limit plus each tenant's reserve", got)
 	}
 	const quiet = flooders + 1
 	w.completeAndRedeliver("e", tenant(quiet))
@@ -192,14 +195,14 @@ func TestFloodDisplacesNothing(t *testing.T) {
 	}
 	w.expectEntries("e", "MISMATCH 1")
 	if got := w.find(shop, "e").DroppedUntil; got != w.now() {
-		t.Errorf("the flooding tenant's DroppedUntil is %d", got)
+		t.Errorf("the flooding tenant's DroppedUntil = %d, want now", got)
 	}
 	if got := w.find(quiet, "e"); len(got.Entries) != 1 || got.DroppedUntil != 0 {
-		t.Errorf("the quiet tenant has %+v", got)
+		t.Errorf("the quiet tenant has %+v, want 1 entry and nothing dropped", got)
 	}
 }
 
-func TestTenantsTakeTurns(t *testing.T) {
+func TestFlushesServeTenantsRoundRobin(t *testing.T) {
 	w := newFixture(t)
 	const tenants = 3 * flushTenantsMax
 	for range 3 {
@@ -213,7 +216,7 @@ func TestTenantsTakeTurns(t *testing.T) {
 	}
 	for id := range claim.TenantID(tenants) {
 		if len(w.find(id+1, "e").Entries) != 1 {
-			t.Fatalf("tenant %d had no turn", id+1)
+			t.Fatalf("tenant %d was not flushed", id+1)
 		}
 	}
 }
@@ -224,16 +227,16 @@ func TestOutageKeepsBoundedBuffer(t *testing.T) {
 	w.completeAndRedeliver("e")
 	for range 3 {
 		if err := w.flush(t.Context(), 1); !errors.Is(err, storage.ErrUnavailable) {
-			t.Fatal(err)
+			t.Fatalf("flush = %v, want ErrUnavailable", err)
 		}
 		w.claim("e", claim.Duplicate)
 		w.flood(shop, 2*bufferTenantMax)
 	}
 	if err := w.drain(t.Context()); !errors.Is(err, storage.ErrUnavailable) {
-		t.Fatal(err)
+		t.Fatalf("drain = %v, want ErrUnavailable", err)
 	}
 	w.activity.write = nil
-	w.flush()
+	w.saveAll()
 	w.expectEntries("e", "DUPLICATE 4")
 	w.expectStored(0, bufferTenantMax)
 	if w.buffer.size != [classes]int{} {
@@ -241,10 +244,11 @@ func TestOutageKeepsBoundedBuffer(t *testing.T) {
 	}
 }
 
+// Events with a problem and routine events have separate limits.
 func TestOldestEventsAreEvicted(t *testing.T) {
 	w := newFixture(t)
 	w.eventsMax = [classes]int64{problem: 2, routine: 3}
-	step := func() { w.flush(); w.clock.Advance(time.Second) }
+	step := func() { w.saveAll(); w.clock.Advance(time.Second) }
 	w.completeAndRedeliver("reused")
 	step()
 	w.claim("reused", claim.Mismatch, otherDigest)
@@ -272,15 +276,15 @@ func TestOldestEventsAreEvicted(t *testing.T) {
 	w.expectEntries("reused", "")
 }
 
-// TestLargestWrite fills a batch with events that change class, each evicting another.
-func TestLargestWrite(t *testing.T) {
+// The largest possible write is a full batch of events that change class, each evicting another.
+func TestLargestBatchFitsInOneWrite(t *testing.T) {
 	w := newFixture(t)
 	w.eventsMax[problem] = batchEventsMax
 	for i := range batchEventsMax {
 		w.claim(fmt.Sprint("old-", i), claim.TooOld, tooOld)
 		w.completeAndRedeliver(strconv.Itoa(i))
 	}
-	w.flush()
+	w.saveAll()
 	w.clock.Advance(retention)
 	for i := range batchEventsMax {
 		w.claim(strconv.Itoa(i), claim.TooOld, tooOld)
@@ -292,13 +296,13 @@ func TestLargestWrite(t *testing.T) {
 func TestDeletingTenantGetsNoRows(t *testing.T) {
 	w := newFixture(t)
 	w.completeAndRedeliver("stored")
-	w.flush()
+	w.saveAll()
 	w.completeAndRedeliver("buffered")
 	w.deleting, w.activity.writes = shop, 0
-	w.flush()
+	w.saveAll()
 	w.advance(retention)
 	if w.activity.writes != 0 {
-		t.Errorf("%d writes", w.activity.writes)
+		t.Errorf("%d writes for a tenant that is being deleted, want 0", w.activity.writes)
 	}
 }
 
@@ -324,7 +328,7 @@ func TestNoteDoesNotAllocate(t *testing.T) {
 	for eventID, a := range map[string]*claim.Answer{"granted": {Decision: claim.Granted}, "flood-0": duplicate, "dropped": duplicate} {
 		r, now := newRequest(eventID), w.now()
 		if n := testing.AllocsPerRun(100, func() { w.Note(r, a, now) }); n != 0 {
-			t.Errorf("%s: %v allocations", eventID, n)
+			t.Errorf("%s: %v allocations, want 0", eventID, n)
 		}
 	}
 }

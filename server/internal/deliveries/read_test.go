@@ -19,7 +19,7 @@ import (
 
 func anyConsumer(string) bool { return true }
 
-// TestProblemsAgreeWithFind compares the list with all entries, some of them expired.
+// Problems must return the newest entries that Find returns. Some entries have expired.
 func TestProblemsAgreeWithFind(t *testing.T) {
 	w, random := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	const events = 60
@@ -39,9 +39,9 @@ func TestProblemsAgreeWithFind(t *testing.T) {
 			w.send(w.Log, r, claim.Granted)
 		}
 		w.claim(r.Key.EventID, claim.Mismatch, consumer(r.Key.Consumer), otherDigest)
-		w.flush()
+		w.saveAll()
 	}
-	w.flush()
+	w.saveAll()
 	for _, include := range []func(string) bool{anyConsumer, func(name string) bool { return name == "b" }} {
 		var all []Problem
 		for i := range events {
@@ -53,7 +53,7 @@ func TestProblemsAgreeWithFind(t *testing.T) {
 		}
 		slices.SortFunc(all, func(a, b Problem) int { return cmp.Compare(b.Last, a.Last) })
 		if len(all) < 10 {
-			t.Fatalf("only %d problems", len(all))
+			t.Fatalf("the test generated only %d problems, want at least 10", len(all))
 		}
 		for limit := 1; limit <= 100; limit++ {
 			got, err := w.Problems(t.Context(), shop, limit, include)
@@ -65,37 +65,37 @@ func TestProblemsAgreeWithFind(t *testing.T) {
 	}
 }
 
-func TestReadCostDoesNotGrow(t *testing.T) {
+func TestReadCostDoesNotGrowWithStoredEvents(t *testing.T) {
 	cost := func(events int) string {
 		w := newFixture(t)
 		for i := range events {
 			w.claim(strconv.Itoa(i), claim.TooOld, tooOld)
 		}
-		w.flush()
+		w.saveAll()
 		w.activity.reads, w.activity.rowsRead = 0, 0
 		w.expectEntries("1", "TOO_OLD 1")
 		if got, err := w.Problems(t.Context(), shop, 20, anyConsumer); err != nil || len(got) != 20 {
-			t.Fatalf("%d problems: %v", len(got), err)
+			t.Fatalf("%d problems (error %v), want 20", len(got), err)
 		}
 		return fmt.Sprint(w.activity.reads, " reads of ", w.activity.rowsRead, " rows")
 	}
 	if small, large := cost(100), cost(1000); small != large {
-		t.Errorf("%s, and %s with ten times the events", small, large)
+		t.Errorf("cost = %s, and %s with ten times the events; want the same", small, large)
 	}
 }
 
-func TestFindReportsTooManyConsumers(t *testing.T) {
+func TestFindReportsTruncationAtTheConsumerLimit(t *testing.T) {
 	w := newFixture(t)
 	for i := range findConsumersMax + 1 {
 		w.claim("e", claim.TooOld, tooOld, consumer(strconv.Itoa(i)))
 	}
-	w.flush()
+	w.saveAll()
 	if got := w.find(shop, "e"); len(got.Entries) != findConsumersMax || got.DroppedUntil != w.now() {
-		t.Errorf("%d entries, dropped until %d", len(got.Entries), got.DroppedUntil)
+		t.Errorf("%d entries with DroppedUntil %d, want findConsumersMax and now", len(got.Entries), got.DroppedUntil)
 	}
 }
 
-func TestUnreadableRows(t *testing.T) {
+func TestCorruptEventIsSkippedButACorruptHeadFails(t *testing.T) {
 	w := newFixture(t)
 	overwrite := func(key string) {
 		guard := activity.Row{Key: "test " + key, Value: []byte{1}}
@@ -103,26 +103,26 @@ func TestUnreadableRows(t *testing.T) {
 		w.must(err)
 	}
 	w.completeAndRedeliver("e")
-	w.flush()
+	w.saveAll()
 	overwrite(eventKey{"e", "orders"}.row())
 	if got := w.find(shop, "e"); len(got.Entries) != 0 || got.DroppedUntil != w.now() {
-		t.Errorf("an unreadable event: %+v", got)
+		t.Errorf("a corrupt event: Find = %+v, want no entries and DroppedUntil now", got)
 	}
 	w.eventsMax[routine] = 1
 	w.completeAndRedeliver("other")
-	w.flush()
+	w.saveAll()
 	w.expectEntries("other", "DUPLICATE 1")
 	w.advance(retention)
 	w.expectStored(0, 0)
 
 	overwrite(headKey)
 	if _, err := w.Find(t.Context(), shop, "e", "", ""); !errors.Is(err, storage.ErrDamaged) {
-		t.Errorf("an unreadable head: %v", err)
+		t.Errorf("a corrupt head: Find = %v, want ErrDamaged", err)
 	}
 }
 
-// TestStoredFormat pins version 1, which later releases must read.
-func TestStoredFormat(t *testing.T) {
+// Later releases must be able to read these bytes.
+func TestStoredFormatMatchesVersion1(t *testing.T) {
 	e := event{recordExpires: 1, tooOldExpires: 2, due: 3, fences: []claim.Fence{4}, entries: []Entry{{
 		Consumer: "c", Decision: claim.Mismatch, Count: 5, First: 6, Last: 7, EventTime: 8,
 		Caller: claim.Caller{KeyID: "k", Worker: "w", TraceID: claim.TraceID{9}},
@@ -130,14 +130,14 @@ func TestStoredFormat(t *testing.T) {
 	h := head{revision: 1, events: [classes]int64{2, 3}, droppedUntil: 4, writers: []writer{{5, 6}}}
 	got := hex.EncodeToString(e.encode()) + " " + hex.EncodeToString(h.encode())
 	if want := "01020406020208040a0c0e10016b01771009000000000000000000000000000000 0102040608020a0c"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("encoded event and head = %s, want %s", got, want)
 	}
 	for n := range len(e.encode()) + 1 {
 		if back, ok := decodeEvent("c", e.encode()[:n]); ok != (n == len(e.encode())) || ok != reflect.DeepEqual(back, e) {
-			t.Errorf("%d bytes decode as %+v, %t", n, back, ok)
+			t.Errorf("the first %d bytes decode as %+v, %t; want only the whole encoding to decode", n, back, ok)
 		}
 	}
 	if back, err := decodeHead(h.encode()); err != nil || !reflect.DeepEqual(back, h) {
-		t.Errorf("%+v, %v", back, err)
+		t.Errorf("decodeHead = %+v, %v; want the original", back, err)
 	}
 }

@@ -161,7 +161,7 @@ func (w *fixture) swap(eventID string, kind claim.SwapKind, change func(*claim.S
 	}
 }
 
-func (w *fixture) flush() {
+func (w *fixture) saveAll() {
 	w.t.Helper()
 	w.must(w.drain(w.t.Context()))
 }

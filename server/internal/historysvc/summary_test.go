@@ -9,8 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The summary must credit a completion to whoever made it.
-func TestSummary(t *testing.T) {
+// Each key of the table is text that the event's summary must contain.
+func TestSummaryAttributesEachOutcomeToTheAttemptOrOperator(t *testing.T) {
 	t.Parallel()
 	req := claim.Request{
 		Attempt: claim.AttemptID{1}, Lease: time.Minute, Caller: claim.Caller{KeyID: "key"},
@@ -18,7 +18,8 @@ func TestSummary(t *testing.T) {
 	}
 	granted, result := claim.Fresh(&req, 1, 0), &claim.Completion{Outcome: claim.Succeeded}
 	now := granted.LeaseUntil
-	operate := func(kind claim.SwapKind) claim.Record {
+	// The lease has just expired under HOLD, so the operator acts on a claim in doubt.
+	operatorAction := func(kind claim.SwapKind) claim.Record {
 		v := claim.Verb{Kind: kind, Fence: granted.Fence, State: claim.InDoubt, Result: result, Actor: "op"}
 		_, swap := v.Rule(&granted, now)
 		next, _ := swap.Apply(&granted, now, 0)
@@ -43,28 +44,29 @@ func TestSummary(t *testing.T) {
 		return next
 	}
 	released, _, _ := (&claim.Transition{Kind: claim.Release, Attempt: granted.AttemptID, Fence: granted.Fence}).Apply(&granted, now-1)
-	legacy := operate(claim.ResolveComplete)
+	// Records of an earlier release have no history.
+	legacy := operatorAction(claim.ResolveComplete)
 	legacy.History = nil
 
 	for want, e := range map[string]event{
 		"must resolve":                          {record: granted},
 		"Attempt 1 completed":                   {record: complete(granted)},
-		"An operator resolved":                  {record: operate(claim.ResolveComplete)},
-		"completed, after the lease of attempt": {record: operate(claim.ResolveComplete)},
+		"An operator resolved":                  {record: operatorAction(claim.ResolveComplete)},
+		"completed, after the lease of attempt": {record: operatorAction(claim.ResolveComplete)},
 		"while attempt 1 was running":           {record: resolveLive(granted)},
 		"after attempt 1 was released":          {record: resolveLive(released)},
-		"An operator released":                  {record: operate(claim.ResolveRetry)},
-		"An operator forgot":                    {record: operate(claim.Forget)},
-		"an operator had released":              {record: complete(operate(claim.ResolveRetry))},
-		"an operator requested a retry":         {record: regrant(operate(claim.ResolveRetry))},
-		"an operator had forgotten":             {record: regrant(operate(claim.Forget))},
+		"An operator released":                  {record: operatorAction(claim.ResolveRetry)},
+		"An operator forgot":                    {record: operatorAction(claim.Forget)},
+		"an operator had released":              {record: complete(operatorAction(claim.ResolveRetry))},
+		"an operator requested a retry":         {record: regrant(operatorAction(claim.ResolveRetry))},
+		"an operator had forgotten":             {record: regrant(operatorAction(claim.Forget))},
 		"audit log":                             {record: legacy},
 		"2 deliveries were rejected as TOO_OLD": {deliveries: []deliveries.Entry{{Decision: claim.TooOld, Count: 2}}},
 	} {
 		e.now = now
 		timeline := e.record.Timeline(now)
 		if got := e.summary(&timeline); !strings.Contains(got, want) {
-			t.Errorf("%q does not contain %q", got, want)
+			t.Errorf("summary %q does not contain %q", got, want)
 		}
 	}
 }

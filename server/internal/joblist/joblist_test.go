@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// reader serves pages with one job of kind "a" and one of kind "b", and then last.
-func reader(pages int, last error) Reader {
+// pagedReader serves pages that each have one job of kind "a" and one of kind "b".
+// The final page returns the error last.
+func pagedReader(pages int, last error) Reader {
 	return func(_ context.Context, q registry.JobQuery) (registry.JobPage, error) {
 		page := registry.JobPage{Jobs: []registry.Job{{Kind: "a"}, {Kind: "b"}}}
 		if len(q.Cursor)+1 == pages {
@@ -24,7 +25,7 @@ func TestPagesReportsRowsBeyondTheLimit(t *testing.T) {
 	t.Parallel()
 	for pages, want := range map[int]error{3: nil, 4: ErrTooMany} {
 		visited := 0
-		err := Pages(t.Context(), reader(pages, nil), registry.JobQuery{}, 3, func(*registry.JobPage) { visited++ })
+		err := Pages(t.Context(), pagedReader(pages, nil), registry.JobQuery{}, 3, func(*registry.JobPage) { visited++ })
 		if !errors.Is(err, want) || visited != 3 {
 			t.Errorf("%d pages: visited %d, %v; want 3, %v", pages, visited, err, want)
 		}
@@ -37,7 +38,7 @@ func TestOfKindFiltersEveryPageAndFailsOnlyOnAReadError(t *testing.T) {
 		pages, want int
 		err         error
 	}{{3, 3, nil}, {ofKindPagesMax + 1, ofKindPagesMax, nil}, {3, 0, errors.New("read failed")}} {
-		jobs, err := OfKind(t.Context(), reader(c.pages, c.err), registry.Platform(), "a")
+		jobs, err := OfKind(t.Context(), pagedReader(c.pages, c.err), registry.Platform(), "a")
 		if !errors.Is(err, c.err) || len(jobs) != c.want {
 			t.Errorf("%d pages: %d jobs, %v; want %d, %v", c.pages, len(jobs), err, c.want, c.err)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 )
 
-func request(t *testing.T, method string) proto.Message {
+func newRequest(t *testing.T, method string) proto.Message {
 	t.Helper()
 	found, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("warifu.v1." + method + "Request"))
 	if err != nil {
@@ -26,7 +26,7 @@ func request(t *testing.T, method string) proto.Message {
 	return found.New().Interface()
 }
 
-func TestRejected(t *testing.T) {
+func TestInvalidOrMisspelledFieldIsRejectedWithAHint(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ method, body, field, hint string }{
 		{"Claim", `{"eventTim":"2020-01-01T00:00:00Z"}`, "eventTim", `"eventTime"`},
@@ -59,7 +59,7 @@ func TestRejected(t *testing.T) {
 		{"ForgetClaim", `{"change":{"dryRun":true}}`, "*.dryRun", ""},
 		{"ResolveClaims", `{"outcomes":["rejected","FAILED"]}`, "outcomes[1]", "OUTCOME_SUCCEEDED, OUTCOME_REJECTED"},
 	} {
-		_, err := Unmarshal([]byte(c.body), request(t, c.method))
+		_, err := Unmarshal([]byte(c.body), newRequest(t, c.method))
 		var f *fault.Fault
 		if !errors.As(err, &f) || f.Reason != warifuv1.Reason_REASON_INVALID_FIELD || f.Field != c.field || !strings.Contains(f.Limit, c.hint) {
 			t.Errorf("%s %s: %v; want field %s with %s", c.method, c.body, err, c.field, c.hint)
@@ -67,7 +67,8 @@ func TestRejected(t *testing.T) {
 	}
 }
 
-func TestAccepted(t *testing.T) {
+// Unknown fields that resemble no real field are ignored and listed, up to 8 of them.
+func TestUnrelatedUnknownFieldsAreIgnoredAndReported(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ method, body, ignored string }{
 		{"Claim", `{"event_id":"a\\\"}\\", "onUnavailable" : null ,"record":{"outcome":1.0 ,"metadata":{"body":"x"}}}`, ""},
@@ -80,16 +81,16 @@ func TestAccepted(t *testing.T) {
 		{"Lookup", `{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1,"i":1}`, "a b c d e f g h"},
 		{"Lookup", `{"` + strings.Repeat("x", 5000) + `":1}`, strings.Repeat("x", nameBytesMax)},
 	} {
-		got, want := request(t, c.method), request(t, c.method)
+		got, want := newRequest(t, c.method), newRequest(t, c.method)
 		ignored, err := Unmarshal([]byte(c.body), got)
 		err = errors.Join(err, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(c.body), want))
 		if err != nil || !proto.Equal(got, want) || strings.Join(ignored, " ") != c.ignored {
-			t.Errorf("%s %s: %v, ignored %q, %v", c.method, c.body, got, ignored, err)
+			t.Errorf("%s %s: got %v, ignored %q, error %v; want %v, ignored %q", c.method, c.body, got, ignored, err, want, c.ignored)
 		}
 	}
 }
 
-// nested returns a request with one member, in the place of f.
+// nested returns a JSON request that has only one member, at the position of f.
 func nested(f *field, name, value string) []byte {
 	for ; f.parent != nil; f, name = f.parent, f.parent.name {
 		if f.list {
@@ -100,7 +101,7 @@ func nested(f *field, name, value string) []byte {
 	return []byte(value)
 }
 
-func TestEveryRequest(t *testing.T) {
+func TestEveryRequestRejectsMiscasedFieldsAndUnknownEnums(t *testing.T) {
 	t.Parallel()
 	enums := 0
 	protoregistry.GlobalTypes.RangeMessages(func(m protoreflect.MessageType) bool {
@@ -110,7 +111,7 @@ func TestEveryRequest(t *testing.T) {
 		for _, f := range schemaOf(m.Descriptor()).all {
 			body := nested(f, strings.ToUpper(f.name), "1")
 			if _, err := Unmarshal(body, m.New().Interface()); err == nil || !strings.Contains(err.Error(), strconv.Quote(f.path)) {
-				t.Errorf("%s: %v", body, err)
+				t.Errorf("%s: error = %v, want one that suggests %q", body, err, f.path)
 			}
 			if f.enum != nil {
 				enums++
@@ -128,7 +129,7 @@ func checkEnum(t *testing.T, m protoreflect.MessageType, f *field) {
 	t.Helper()
 	for _, value := range []string{`"NONSENSE"`, `""`, `"1"`, `99`, `-1`, `true`} {
 		if _, err := Unmarshal(nested(f, f.name, value), m.New().Interface()); err == nil {
-			t.Errorf("%s accepts %s", f.path, value)
+			t.Errorf("%s accepts the invalid value %s", f.path, value)
 		}
 	}
 	for name := range f.enum.canonical {
@@ -169,10 +170,10 @@ func FuzzUnmarshal(f *testing.F) {
 		ignored, err := Unmarshal(data, got)
 		strict := protojson.Unmarshal(data, want)
 		if strict == nil && invalid == nil && (err != nil || len(ignored) > 0 || !proto.Equal(got, want)) {
-			t.Fatalf("%v, ignored %q, %v; want %v", got, ignored, err, want)
+			t.Fatalf("got %v, ignored %q, error %v; want protojson's %v", got, ignored, err, want)
 		}
 		if strict != nil && err == nil && len(ignored) == 0 && c.rewritten == nil {
-			t.Fatalf("silently accepted despite %v", strict)
+			t.Fatalf("the input was accepted silently, but protojson reports %v", strict)
 		}
 	})
 }

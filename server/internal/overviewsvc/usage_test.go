@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// Claims in doubt rank first (t99), then a tenant at its quota (t98), then stored bytes (t97).
 func TestTenantsThatNeedAttentionComeFirst(t *testing.T) {
 	t.Parallel()
 	quotas, err := quota.New(quota.Config{Monotonic: func() time.Duration { return 0 }})
@@ -33,11 +34,11 @@ func TestTenantsThatNeedAttentionComeFirst(t *testing.T) {
 
 	res := &warifuv1.GetOverviewResponse{}
 	if New(Config{}).fillTenants(t.Context(), res); res.GetStanding() != nil {
-		t.Errorf("without quotas: %v", res)
+		t.Errorf("without quotas: response = %v, want no usage totals", res)
 	}
 	New(Config{Quotas: quotas, QuotaDefaults: quota.Limits{Keys: 20}, Directory: tenant.NewDirectory(table)}).fillTenants(t.Context(), res)
 	if !proto.Equal(res.GetStanding(), &warifuv1.Standing{LiveLeases: 3, RetainedKeys: 30, InDoubt: 300, StoredBytes: 8000}) || res.GetTenantsOmitted() != 2 {
-		t.Errorf("%v, with %d tenants omitted", res.GetStanding(), res.GetTenantsOmitted())
+		t.Errorf("totals = %v with %d tenants omitted, want the sum of all tenants and 2", res.GetStanding(), res.GetTenantsOmitted())
 	}
 	for i, want := range []string{"t99", "t98", "t97", "t1"} {
 		if got := res.GetTenants()[i].GetTenant(); got != want {

@@ -7,6 +7,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A client in observe mode claims again after IN_PROGRESS, or after a MISMATCH when it has an
+// alternative digest. Only its final decision is counted.
 func TestAnObservedRunCountsOnce(t *testing.T) {
 	t.Parallel()
 	const omitted = claim.Undecided
@@ -23,7 +25,7 @@ func TestAnObservedRunCountsOnce(t *testing.T) {
 	} {
 		got, final := countedAs(&c.request, &claim.Answer{Decision: c.decision})
 		if final != (c.want != omitted) || final && got != c.want {
-			t.Errorf("%s: counted as %d, final %t", c.decision, got, final)
+			t.Errorf("%s: counted as %d, final %t; want %d (0 means not final)", c.decision, got, final, c.want)
 		}
 	}
 }

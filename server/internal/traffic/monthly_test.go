@@ -22,7 +22,7 @@ func (f *fixture) month(at time.Time) *Month {
 	return m
 }
 
-func TestPeakBytes(t *testing.T) {
+func TestMonthKeepsItsPeakBytesAcrossOutagesAndRestarts(t *testing.T) {
 	t.Parallel()
 	const tenants = activity.RowsMax + 1
 	f := newFixture(t, tenants)
@@ -39,23 +39,24 @@ func TestPeakBytes(t *testing.T) {
 	f.rows.write = nil
 	sample(500)
 
+	// Restart the server.
 	f.Recorder = New(f.cfg)
-	f.rows.wrote.Store(0)
-	if sample(200); f.rows.wrote.Load() != 0 {
+	f.rows.writes.Store(0)
+	if sample(200); f.rows.writes.Load() != 0 {
 		t.Error("a size below the peak caused a write")
 	}
-	f.now = f.now.Add(time.Hour)
+	f.now = f.now.Add(time.Hour) // April starts
 	sample(200)
 	for at, want := range map[time.Time]int64{march: 500, f.now: 200} {
 		m := f.month(at)
 		if n := len(slices.Collect(m.Tenants())); n != tenants || m.PeakBytes(tenants) != want {
-			t.Errorf("%v: %d tenants with a peak of %d, want %d", at, n, m.PeakBytes(tenants), want)
+			t.Errorf("%v: %d tenants with a peak of %d, want %d with %d", at, n, m.PeakBytes(tenants), tenants, want)
 		}
 	}
 }
 
 // The tenant is deleted with one flush of unknown outcome and one that has not started.
-func TestArchiveCountsEachClaimOnce(t *testing.T) {
+func TestDeletedTenantsMonthlyArchiveCountsEachClaimOnce(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 2)
 	march := f.now
@@ -68,13 +69,13 @@ func TestArchiveCountsEachClaimOnce(t *testing.T) {
 	}
 	f.step()
 	f.grant(2, "orders", 100)
-	f.names.Swap(tableOf(t, 1))
+	f.directory.Swap(tableOf(t, 1))
 	for range 4 {
 		f.step()
 	}
 	f.rows.write = unavailable
 	if _, err := f.ArchivingStore().Purge(t.Context(), 2); !errors.Is(err, storage.ErrUnavailable) {
-		t.Fatalf("a purge that cannot archive: %v", err)
+		t.Fatalf("a purge that cannot archive = %v, want ErrUnavailable", err)
 	}
 	f.rows.write = nil
 	for purges := range 3 {
@@ -83,22 +84,22 @@ func TestArchiveCountsEachClaimOnce(t *testing.T) {
 				t.Errorf("%v after %d purges: %v, %v; want %v", at, purges, got, err, want)
 			}
 		}
-		if _, err := f.ArchivingStore().Purge(t.Context(), 2); err != nil || f.count(2, "t") != 0 {
-			t.Fatalf("%d rows are left: %v", f.count(2, "t"), err)
+		if _, err := f.ArchivingStore().Purge(t.Context(), 2); err != nil || f.countRows(2, "t") != 0 {
+			t.Fatalf("after the purge: %d rows (error %v), want 0", f.countRows(2, "t"), err)
 		}
 	}
 }
 
-func TestStoredUsageFormat(t *testing.T) {
+func TestStoredUsageRoundTripsAndRejectsCorruptBytes(t *testing.T) {
 	t.Parallel()
 	const value = "\x01\xac\x02" + "\x06\x01\x00\x82\x04\x05\x07"
 	want := Counts{claim.Granted: 5, metrics.QuotaExceeded: 7}
 	if u, err := decodeUsage([]byte(value)); err != nil || u.peakBytes != 300 || u.parts.Total() != want || string(u.encode()) != value {
-		t.Errorf("decoded as %v, %v", u, err)
+		t.Errorf("decoded as %v (error %v), want a peak of 300, 5 grants and 7 refusals that encode to the same bytes", u, err)
 	}
 	for _, bad := range []string{"\x02" + value[1:], value[:len(value)-1], value + "\x00"} {
 		if _, err := decodeUsage([]byte(bad)); !errors.Is(err, errUnreadable) {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("decodeUsage(%q) = %v, want errUnreadable", bad, err)
 		}
 	}
 }

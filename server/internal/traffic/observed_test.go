@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// An earlier release does not know observe mode. The rows that it shares count observed
+// claims as plain duplicates and mismatches, and separate subtotal rows hold the split.
 func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
@@ -18,17 +20,17 @@ func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
 		f.step()
 	}
 	if got := *f.mustTotal(1, time.Hour, 12)["orders"]; got != (Counts{claim.Duplicate: 2, metrics.ObservedDuplicate: 4, metrics.ObservedMismatch: 6}) {
-		t.Errorf("report: %v", got)
+		t.Errorf("report = %v, want 2 duplicates, 4 observed duplicates and 6 observed mismatches", got)
 	}
 	month := monthTier.key(f.now)
 	values, err := f.cfg.Store.Get(t.Context(), 1, []string{seriesTiers[2].key(f.now), month, observed.key(month)})
 	if err != nil || values[2] != nil {
-		t.Fatalf("monthly subtotal %v, %v", values[2], err)
+		t.Fatalf("monthly subtotal row = %v (error %v), want none", values[2], err)
 	}
 	for _, value := range values[:2] {
 		entries, err := decodeRollup(nil, value)
 		if got := rollupOf(entries).Total(); err != nil || got != (Counts{claim.Duplicate: 6, claim.Mismatch: 6}) {
-			t.Errorf("shared row: %v, %v", got, err)
+			t.Errorf("shared row = %v (error %v), want 6 duplicates and 6 mismatches", got, err)
 		}
 	}
 }

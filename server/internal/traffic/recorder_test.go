@@ -26,12 +26,12 @@ const day = 24 * time.Hour
 // faultyStore counts calls and lets a test replace Write.
 type faultyStore struct {
 	activity.Memory
-	write        func(context.Context, activity.Batch) (bool, error)
-	reads, wrote atomic.Int64
+	write         func(context.Context, activity.Batch) (bool, error)
+	reads, writes atomic.Int64
 }
 
 func (s *faultyStore) Write(ctx context.Context, b activity.Batch) (bool, error) {
-	if s.wrote.Add(1); s.write != nil {
+	if s.writes.Add(1); s.write != nil {
 		return s.write(ctx, b)
 	}
 	return s.Memory.Write(ctx, b)
@@ -47,10 +47,10 @@ func unavailable(context.Context, activity.Batch) (bool, error) { return false, 
 // fixture is a recorder for tenants 1 to n. Each declares "orders" and the given consumers.
 type fixture struct {
 	*Recorder
-	tb    testing.TB
-	rows  *faultyStore
-	now   time.Time
-	names *tenant.Directory
+	tb        testing.TB
+	rows      *faultyStore
+	now       time.Time
+	directory *tenant.Directory
 }
 
 func tableOf(tb testing.TB, tenants int, declared ...string) *tenant.Table {
@@ -74,10 +74,10 @@ func newFixture(tb testing.TB, tenants int, declared ...string) *fixture {
 	tb.Helper()
 	f := &fixture{
 		tb: tb, rows: &faultyStore{}, now: time.Date(2026, 3, 31, 23, 0, 30, 0, time.UTC),
-		names: tenant.NewDirectory(tableOf(tb, tenants, declared...)),
+		directory: tenant.NewDirectory(tableOf(tb, tenants, declared...)),
 	}
 	f.Recorder = New(Config{
-		Store: f.rows, Directory: f.names, Clock: func() time.Time { return f.now }, Logger: slog.New(slog.DiscardHandler),
+		Store: f.rows, Directory: f.directory, Clock: func() time.Time { return f.now }, Logger: slog.New(slog.DiscardHandler),
 	})
 	return f
 }
@@ -86,6 +86,7 @@ func (f *fixture) grant(id claim.TenantID, consumer string, n int) {
 	f.Add(id, consumer, claim.Granted, n, claim.FromTime(f.now))
 }
 
+// step runs one flush interval and ignores its error.
 func (f *fixture) step() { _ = f.tick(f.tb.Context()) }
 
 func (f *fixture) report(id claim.TenantID, span time.Duration) *Report {
@@ -97,6 +98,7 @@ func (f *fixture) report(id claim.TenantID, span time.Duration) *Report {
 	return r
 }
 
+// mustTotal checks the number of claims in the last span, and returns them by name.
 func (f *fixture) mustTotal(id claim.TenantID, span time.Duration, want int64) Rollup {
 	f.tb.Helper()
 	names := f.report(id, span).Names
@@ -106,7 +108,8 @@ func (f *fixture) mustTotal(id claim.TenantID, span time.Duration, want int64) R
 	return names
 }
 
-func (f *fixture) count(id claim.TenantID, prefix string) int {
+// countRows returns the number of stored rows with the key prefix.
+func (f *fixture) countRows(id claim.TenantID, prefix string) int {
 	f.tb.Helper()
 	rows, err := f.rows.Memory.Range(f.tb.Context(), activity.Range{Tenant: id, From: prefix, To: prefix + "\xff", Limit: activity.RowsMax})
 	if err != nil {
@@ -115,7 +118,7 @@ func (f *fixture) count(id claim.TenantID, prefix string) int {
 	return len(rows)
 }
 
-func TestReportSteps(t *testing.T) {
+func TestReportStepSizeGrowsWithItsRange(t *testing.T) {
 	t.Parallel()
 	for span, step := range map[time.Duration]time.Duration{
 		RangeMin: time.Minute, 200 * time.Minute: time.Minute, 201 * time.Minute: 10 * time.Minute,
@@ -128,14 +131,15 @@ func TestReportSteps(t *testing.T) {
 		f.step()
 		r := f.report(1, span)
 		if last := len(r.Steps) - 1; r.Step != step || last > stepsMax || r.Steps[0][claim.Granted] != 2 || r.Steps[last][claim.Granted] != 3 {
-			t.Errorf("range %v: steps of %v: %v", span, r.Step, r.Steps)
+			t.Errorf("range %v: steps of %v = %v, want steps of %v with 2 grants first and 3 last", span, r.Step, r.Steps, step)
 		}
 		f.now = f.now.Add(step)
 		f.mustTotal(1, span, 3)
 	}
 }
 
-func TestMonths(t *testing.T) {
+// The fixture's clock starts an hour before the end of March.
+func TestClaimsAreTotaledPerCalendarMonth(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
 	march := f.now
@@ -146,7 +150,7 @@ func TestMonths(t *testing.T) {
 	f.step()
 	for at, want := range map[time.Time]int64{march: 3, f.now: 5, f.now.AddDate(0, 1, 0): 0} {
 		if got, err := f.month(at).Claims(t.Context(), 1); err != nil || got.Total() != want {
-			t.Errorf("%v: %v, %v; want %d", at, got, err, want)
+			t.Errorf("month of %v: claims = %v, %v; want %d", at, got, err, want)
 		}
 	}
 }
@@ -156,13 +160,13 @@ func TestIdleRecorderDoesNotWrite(t *testing.T) {
 	f := newFixture(t, 20)
 	f.grant(1, "orders", 1)
 	f.step()
-	f.rows.wrote.Store(0)
+	f.rows.writes.Store(0)
 	for range 3 * pruneTicks {
 		f.now = f.now.Add(flushInterval)
 		f.step()
 	}
-	if reads, wrote := f.rows.reads.Load(), f.rows.wrote.Load(); wrote != 0 || reads != int64(3*len(allTiers)) {
-		t.Errorf("%d reads and %d writes in three hours", reads, wrote)
+	if reads, wrote := f.rows.reads.Load(), f.rows.writes.Load(); wrote != 0 || reads != int64(3*len(allTiers)) {
+		t.Errorf("%d reads and %d writes in three hours, want one read per tier and hour, and no writes", reads, wrote)
 	}
 }
 
@@ -218,6 +222,7 @@ func TestTotalsAreExactUnderFaults(t *testing.T) {
 	}
 }
 
+// The guard row lists each recent writer's last flush, so that a retry is not counted twice.
 func TestRestartsKeepTheGuardBounded(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
@@ -228,12 +233,12 @@ func TestRestartsKeepTheGuardBounded(t *testing.T) {
 	}
 	f.mustTotal(1, time.Hour, 2*guardWritersMax)
 	values, _ := f.rows.Get(t.Context(), 1, []string{guardKey})
-	if g, err := decodeGuard(values[0]); err != nil || len(g.flushes) != guardWritersMax || f.count(1, "t") != len(allTiers)+2 { // the guard and the totals
-		t.Errorf("%d writers in %d rows: %v", len(g.flushes), f.count(1, "t"), err)
+	if g, err := decodeGuard(values[0]); err != nil || len(g.flushes) != guardWritersMax || f.countRows(1, "t") != len(allTiers)+2 { // the guard and the totals
+		t.Errorf("%d writers in %d rows (error %v), want guardWritersMax writers and no extra rows", len(g.flushes), f.countRows(1, "t"), err)
 	}
 }
 
-func TestInventedNamesDoNotDisplaceConsumers(t *testing.T) {
+func TestFloodOfUndeclaredNamesDisplacesNoRealConsumer(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1+shardCount)
 	for round := range 3 {
@@ -243,7 +248,7 @@ func TestInventedNamesDoNotDisplaceConsumers(t *testing.T) {
 		f.grant(1, "orders", 1)
 		f.grant(1+shardCount, "ordres", 1) // in the same shard
 		if n := len(f.shards[1].cells); n > tenantUndeclaredMax+3 {
-			t.Fatalf("%d cells in memory", n)
+			t.Fatalf("%d cells in memory, want at most tenantUndeclaredMax+3", n)
 		}
 		f.step()
 	}
@@ -251,14 +256,14 @@ func TestInventedNamesDoNotDisplaceConsumers(t *testing.T) {
 	f.step()
 	names := f.mustTotal(1, time.Hour, 60_008)
 	if len(names) != f.limits(1).Undeclared+2 || names["orders"].Total() != 3 || names["ordres"].Total() != 5 {
-		t.Errorf("names: %v", names.Busiest())
+		t.Errorf("names = %v, want a bounded list with 3 claims of orders and 5 of ordres", names.Busiest())
 	}
 	if names := f.mustTotal(1+shardCount, time.Hour, 3); names["ordres"] == nil {
-		t.Errorf("another tenant lost its typo: %v", names.Busiest())
+		t.Errorf("another tenant's undeclared name is missing from %v", names.Busiest())
 	}
 }
 
-func TestLargestRowFits(t *testing.T) {
+func TestLargestTrimmedRollupFitsInARow(t *testing.T) {
 	t.Parallel()
 	var names []string
 	for i := range 600 {
@@ -278,32 +283,32 @@ func TestLargestRowFits(t *testing.T) {
 		r.Trim(f.limits(id))
 		for _, row := range []Rollup{observed.split(r), r} {
 			if len(row.encode()) > activity.ValueBytesMax {
-				t.Errorf("tenant %d: %d bytes", id, len(row.encode()))
+				t.Errorf("tenant %d: the row has %d bytes, want at most ValueBytesMax", id, len(row.encode()))
 			}
 		}
 	}
 }
 
-func TestManyTenants(t *testing.T) {
+func TestFlushesAreBoundedAndReachEveryTenant(t *testing.T) {
 	t.Parallel()
 	const tenants = 2000
 	f := newFixture(t, tenants)
 	for range tenants / flushTenantsMax {
 		f.grant(1, "orders", 1) // a busy tenant does not starve the others
-		if f.rows.wrote.Swap(0) == 0 {
+		if f.rows.writes.Swap(0) == 0 {
 			for id := range claim.TenantID(tenants) {
 				f.grant(id+1, "orders", 1)
 			}
 		}
-		if f.step(); f.rows.wrote.Load() > flushTenantsMax+1 {
-			t.Fatalf("%d writes in one interval", f.rows.wrote.Load())
+		if f.step(); f.rows.writes.Load() > flushTenantsMax+1 {
+			t.Fatalf("%d writes in one interval, want at most flushTenantsMax+1", f.rows.writes.Load())
 		}
 	}
 	for id := range claim.TenantID(tenants - 1) {
 		f.mustTotal(id+2, RangeMin, 1)
 	}
 	if names := f.mustTotal(activity.Installation, time.Hour, tenants+tenants/flushTenantsMax); len(names) != f.limits(0).Undeclared+1 {
-		t.Errorf("%d names", len(names))
+		t.Errorf("the installation's report has %d names, want the limit plus the overflow", len(names))
 	}
 }
 
@@ -318,7 +323,7 @@ func TestOutageKeepsEveryCount(t *testing.T) {
 		f.step()
 	}
 	if n := f.backlog.cells(); n > pendingMinutesMax+1 {
-		t.Errorf("%d cells in the backlog", n)
+		t.Errorf("%d cells in the backlog, want at most pendingMinutesMax+1", n)
 	}
 	f.rows.write = nil
 	f.step()
@@ -328,7 +333,9 @@ func TestOutageKeepsEveryCount(t *testing.T) {
 	f.mustTotal(activity.Installation, time.Hour, 61)
 }
 
-func TestFullBacklogGivesUpDetail(t *testing.T) {
+// As the backlog grows, it merges undeclared names, then minutes, then new declared names.
+// Each expected string lists the names of each pending minute. "" is the overflow name.
+func TestFullBacklogLosesDetailButNoCounts(t *testing.T) {
 	t.Parallel()
 	filler := Rollup{}
 	for i := range 1000 {
@@ -368,11 +375,11 @@ func TestDeletedTenantGetsNoRows(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 2)
 	f.grant(2, "orders", 4)
-	f.names.Swap(tableOf(t, 1))
+	f.directory.Swap(tableOf(t, 1))
 	f.step()
 	r, err := f.InstallationReport(t.Context(), time.Hour)
-	if err != nil || f.count(2, "t") != 0 || len(f.backlog.tenants) != 0 || r.Names[Overflow].Total() != 4 {
-		t.Errorf("%d rows, report %v, %v", f.count(2, "t"), r, err)
+	if err != nil || f.countRows(2, "t") != 0 || len(f.backlog.tenants) != 0 || r.Names[Overflow].Total() != 4 {
+		t.Errorf("%d rows, report %v, error %v; want no rows or backlog, and 4 claims under Overflow", f.countRows(2, "t"), r, err)
 	}
 }
 
@@ -384,10 +391,10 @@ func TestReconciledRunsAreNotTraffic(t *testing.T) {
 	f.step()
 	got, err := f.FailOpen(t.Context(), time.Hour)
 	if err != nil || got.Unprotected != 2 || got.Reconciled != 3 || !got.Last.Equal(f.now.Truncate(time.Minute)) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("FailOpen = %+v, %v; want 2 unprotected and 3 reconciled in this minute", got, err)
 	}
 	if r, err := f.InstallationReport(t.Context(), time.Hour); err != nil || len(r.Names) != 1 || r.Names["t1"].Total() != 2 {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("report = %v, %v; want only tenant t1's 2 claims", r, err)
 	}
 }
 
@@ -398,7 +405,7 @@ func (f *fixture) pruneRound() {
 	}
 }
 
-func TestPruning(t *testing.T) {
+func TestPruningKeepsOnlyEachTiersRecentRows(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 2)
 	f.grant(2, "orders", 1) // and never again
@@ -415,13 +422,13 @@ func TestPruning(t *testing.T) {
 	for _, tier := range allTiers {
 		for id, want := range []int{tier.keep + 1, tier.keep + 1, 0} {
 			for _, prefix := range []string{tier.prefix, refusals.key(tier.prefix)} {
-				if got := f.count(claim.TenantID(id), prefix); got != want {
+				if got := f.countRows(claim.TenantID(id), prefix); got != want {
 					t.Errorf("tenant %d has %d rows in %s, want %d", id, got, prefix, want)
 				}
 			}
 		}
 	}
-	if got, want := f.count(activity.Installation, usagePrefix), 2*(monthTier.keep+1); got != want {
+	if got, want := f.countRows(activity.Installation, usagePrefix), 2*(monthTier.keep+1); got != want {
 		t.Errorf("%d usage rows, want %d", got, want)
 	}
 	f.mustTotal(1, RangeMax, 16)
@@ -467,21 +474,21 @@ func TestUnreadableRowsAreReplaced(t *testing.T) {
 }
 
 // The bytes are what released servers have stored.
-func TestStoredFormat(t *testing.T) {
+func TestRollupsAndKeysKeepTheirStoredFormat(t *testing.T) {
 	t.Parallel()
 	const value = "\x01" + "\x00\x01\x03" + "\x02ab\x06\xac\x02\x01"
 	want := Rollup{Overflow: &Counts{claim.Undecided: 3}, "ab": &Counts{claim.Granted: 300, claim.Duplicate: 1}}
 	if got := string(want.encode()); got != value {
-		t.Errorf("encoded as %q", got)
+		t.Errorf("encoded as %q, want %q", got, value)
 	}
 	// The last entry has a decision that this release does not know.
 	entries, err := decodeRollup(nil, []byte(value+"\x01c\x82\x80\x01\x05\x09"))
 	if got := rollupOf(entries); err != nil || got.Total() != (Counts{claim.Undecided: 3, claim.Granted: 305, claim.Duplicate: 1}) {
-		t.Errorf("decoded as %v, %v", got.Total(), err)
+		t.Errorf("decoded as %v (error %v), want the known decisions summed and the unknown one skipped", got.Total(), err)
 	}
 	for _, bad := range []string{"\x02" + value[1:], value[:len(value)-1], "\x01\x09a", "\x01" + strings.Repeat("\xff", 9) + "\x01"} {
 		if r, err := decodeRollup(nil, []byte(bad)); err == nil || len(r) > 0 {
-			t.Errorf("%q decoded as %v, %v", bad, r, err)
+			t.Errorf("the corrupt value %q decoded as %v, %v; want an error", bad, r, err)
 		}
 	}
 	at := time.Date(2026, 3, 9, 17, 48, 5, 0, time.UTC)
@@ -492,34 +499,34 @@ func TestStoredFormat(t *testing.T) {
 	}
 }
 
-func TestStoredGuardFormat(t *testing.T) {
+func TestGuardRowKeepsItsStoredFormat(t *testing.T) {
 	t.Parallel()
 	const value = "\x01\x08" + "\x02w1\xac\x02"
 	stored := guard{revision: 7, flushes: []flushID{{"w1", 300}}}
 	if got := string(stored.nextRow().Value); got != value {
-		t.Errorf("encoded as %q", got)
+		t.Errorf("encoded as %q, want %q", got, value)
 	}
 	if g, err := decodeGuard([]byte(value)); err != nil || g.revision != 8 || len(g.flushes) != 1 || g.flushes[0] != stored.flushes[0] {
-		t.Errorf("decoded as %v, %v", g, err)
+		t.Errorf("decoded as %v (error %v), want revision 8 with the same flush", g, err)
 	}
 	for _, bad := range []string{"\x02" + value[1:], value[:len(value)-1], value[:1]} {
 		if g, err := decodeGuard([]byte(bad)); err == nil || g.revision != 0 || len(g.flushes) > 0 {
-			t.Errorf("%q decoded as %v, %v", bad, g, err)
+			t.Errorf("the corrupt value %q decoded as %v, %v; want an error", bad, g, err)
 		}
 	}
 }
 
-func TestShutdown(t *testing.T) {
+func TestShutdownFlushesAllTenantsWithinATimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const tenants = 3 * flushTenantsMax
-		ended, cancel := context.WithCancel(t.Context())
+		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		f := newFixture(t, tenants)
 		for id := range claim.TenantID(tenants) {
 			f.grant(id+1, "orders", 1)
 		}
-		if err := f.Run(ended); err != nil {
+		if err := f.Run(canceled); err != nil {
 			t.Fatal(err)
 		}
 		for id := range claim.TenantID(tenants) {
@@ -533,8 +540,8 @@ func TestShutdown(t *testing.T) {
 		}
 		f.grant(1, "orders", 1)
 		start := time.Now()
-		if err := f.Run(ended); err != nil || time.Since(start) != flushTimeout {
-			t.Errorf("with a store that hangs, Run returned %v after %v", err, time.Since(start))
+		if err := f.Run(canceled); err != nil || time.Since(start) != flushTimeout {
+			t.Errorf("with a store that hangs, Run returned %v after %v, want nil after flushTimeout", err, time.Since(start))
 		}
 	})
 }
@@ -546,7 +553,7 @@ func TestAddDoesNotAllocate(t *testing.T) {
 	}
 	for _, name := range []string{"orders", "0", "overflows"} {
 		if n := testing.AllocsPerRun(100, func() { f.grant(1, name, 1) }); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: %v allocations, want 0", name, n)
 		}
 	}
 }

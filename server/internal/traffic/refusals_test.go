@@ -13,7 +13,7 @@ func (f *fixture) refuse(id claim.TenantID, consumer string, n int) {
 	f.Add(id, consumer, metrics.QuotaExceeded, n, claim.FromTime(f.now))
 }
 
-func TestRefusalsSurviveAnEarlierRelease(t *testing.T) {
+func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
 	f.refuse(1, "orders", 3)
@@ -37,7 +37,7 @@ func TestRefusalsSurviveAnEarlierRelease(t *testing.T) {
 	for added := range int64(2) {
 		names := f.mustTotal(1, time.Hour, 6+added)
 		if *names["orders"] != (Counts{claim.Undecided: 1, metrics.QuotaExceeded: 3 + added}) || *names[Overflow] != (Counts{metrics.QuotaExceeded: 2}) {
-			t.Errorf("orders %v, others %v", names["orders"], names[Overflow])
+			t.Errorf("orders = %v, overflow = %v; want 1 failure and %d refusals, and 2 refusals", names["orders"], names[Overflow], 3+added)
 		}
 		f.refuse(1, "orders", 1)
 		f.step()
@@ -53,6 +53,6 @@ func TestLongestBacklogFitsOneWrite(t *testing.T) {
 		f.refuse(1, "orders", 1)
 	}
 	if err := f.tick(t.Context()); err != nil {
-		t.Error(err)
+		t.Errorf("flushing the longest backlog: %v", err)
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-func TestTotalsNeverMoveACount(t *testing.T) {
+// Running totals must only grow. A new undeclared name counts under Overflow while the row is
+// full, and its earlier claims stay there once it gets an entry. Below, -1 means no entry.
+func TestTotalsNeverMoveCountsBetweenNames(t *testing.T) {
 	t.Parallel()
 	var row []byte
 	add := func(at minute, n int64, names ...string) Rollup {
@@ -41,10 +43,10 @@ func TestTotalsNeverMoveACount(t *testing.T) {
 		add(1, 1, fmt.Sprint(i))
 	}
 	if got := fmt.Sprint(granted(add(2, 50, "busy", "declared", "0"), "busy", Overflow, "declared", "0", "1")); got != "[-1 50 50 51 1]" {
-		t.Errorf("without room: %s", got)
+		t.Errorf("full row: counts = %s, want [-1 50 50 51 1]", got)
 	}
 	if got := fmt.Sprint(granted(add(2+totalsIdle, 7, "busy"), "busy", Overflow, "declared", "0", "1")); got != "[7 50 50 51 -1]" {
-		t.Errorf("after a week: %s", got)
+		t.Errorf("after name 1 was idle for a week: counts = %s, want [7 50 50 51 -1]", got)
 	}
 }
 
@@ -61,6 +63,6 @@ func TestTotalsFitInARow(t *testing.T) {
 	sums, _ := decodeTotals(nil)
 	sums.add(claims, 1<<30, func(string) bool { return true })
 	if size := len(sums.encode()); size > activity.ValueBytesMax || len(sums.counts) != TotalsNamesMax+1 {
-		t.Errorf("%d names take %d bytes", len(sums.counts), size)
+		t.Errorf("%d names take %d bytes, want TotalsNamesMax+1 names within ValueBytesMax", len(sums.counts), size)
 	}
 }

@@ -13,12 +13,12 @@ func TestAMQPSVerifiesTheCertificate(t *testing.T) {
 	defer server.Close()
 	_, err := URL("amqps://" + server.Listener.Addr().String())(t.Context())
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
-		t.Errorf("got %v", err)
+		t.Errorf("dial = %v, want a certificate verification error", err)
 	}
 }
 
 func TestInvalidURLKeepsItsPasswordSecret(t *testing.T) {
 	if _, err := URL("amqp://user:secret@127.0.0.1:port")(t.Context()); err == nil || strings.Contains(err.Error(), "secret") {
-		t.Errorf("got %v", err)
+		t.Errorf("dial = %v, want an error without the password", err)
 	}
 }

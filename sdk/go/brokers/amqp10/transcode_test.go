@@ -16,6 +16,7 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
+// valueHex is the descriptor that starts an AMQP value section.
 const valueHex = "005377"
 
 func unhex(t *testing.T, text string) []byte {
@@ -27,7 +28,8 @@ func unhex(t *testing.T, text string) []byte {
 	return b
 }
 
-// rewrittenBodies has "" for a body that stays unreadable.
+// rewrittenBodies maps AMQP encodings that the library cannot decode to the body that a handler
+// sees once the adapter has rewritten them. "" means that the body stays unreadable.
 var rewrittenBodies = map[string]string{
 	"73 00000041":                                      "A",
 	"73 0001f600":                                      "😀",
@@ -56,7 +58,7 @@ var rewrittenBodies = map[string]string{
 	"c0 06 01 73 0000":                                 "",
 }
 
-func TestDecodableBodies(t *testing.T) {
+func TestRewrittenBodiesDecodeOrKeepTheirOriginalBytes(t *testing.T) {
 	for encoded, want := range rewrittenBodies {
 		original := unhex(t, valueHex+encoded)
 		var m amqp.Message
@@ -65,7 +67,7 @@ func TestDecodableBodies(t *testing.T) {
 		}
 		switch body, _, err := readBodies(&m); {
 		case want == "" && (err == nil || !bytes.Equal(body, original)):
-			t.Errorf("%s is not kept whole: %x", encoded, body)
+			t.Errorf("unreadable %s has the body %x, want an error and the original bytes", encoded, body)
 		case want != "" && (err != nil || string(body) != want):
 			t.Errorf("%s is %q, want %q", encoded, body, want)
 		}
@@ -90,7 +92,7 @@ func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 		Annotations: amqp.Annotations{"a": 1}, ApplicationProperties: map[string]any{"a": "b"}, Data: [][]byte{{1}},
 	}).MarshalBinary()
 	if err != nil || !isPlain(plain) {
-		t.Fatalf("%x is not plain: %v", plain, err)
+		t.Fatalf("the well-formed message %x is not accepted without rewriting (error %v)", plain, err)
 	}
 	for n := range 100_000 {
 		original := slices.Clone(plain)
@@ -109,7 +111,9 @@ func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 	}
 }
 
-func TestTransfersOfSeveralFrames(t *testing.T) {
+// The connection buffers each link's payload, and emits it rewritten with the transfer's last
+// frame. An abort or a new attach discards the buffer.
+func TestMultiFrameTransferIsReassembledPerLink(t *testing.T) {
 	frame := func(channel byte, body string) []byte {
 		b := unhex(t, body)
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(8+len(b))), []byte{2, 0, 0, channel}, b)
@@ -137,14 +141,14 @@ func TestTransfersOfSeveralFrames(t *testing.T) {
 	}
 }
 
-func TestListBeyondTheLibrarysLimit(t *testing.T) {
+func TestListBeyondTheLibrarysLimitIsDecoded(t *testing.T) {
 	const items = 70_000
 	for _, section := range []string{valueSection, sequenceSection} {
 		original := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(append([]byte(section), list32Code), 4+items), items)
 		var m amqp.Message
 		decode(decodable(append(original, bytes.Repeat([]byte{trueCode}, items)...)), &m)
 		if body, _, err := readBodies(&m); err != nil || string(body) != "["+strings.Repeat("true,", items-1)+"true]" {
-			t.Errorf("%.40s, %v", body, err)
+			t.Errorf("body = %.40s (error %v), want a JSON array of 70,000 trues", body, err)
 		}
 	}
 }

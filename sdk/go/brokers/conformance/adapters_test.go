@@ -16,8 +16,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// JetStream and SQS FIFO use the ID to drop the second publish.
 func TestPublisherSetsTheDeduplicationID(t *testing.T) {
-	each(t, goTargets, func(t *testing.T, g target) {
+	forEachTarget(t, goTargets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		m := outbox.Message{Event: outbox.Event{ID: "évent 1", Key: "a key", Body: []byte("body"), ContentType: "text/plain", Headers: map[string]string{"h": "v"}}}
 		q.publish(t, m)
@@ -30,7 +31,7 @@ func TestPublisherSetsTheDeduplicationID(t *testing.T) {
 		got := fetch(t, q.source, 1)[0]
 		hasID := g.adapter == "jetstream" || g.adapter == "rabbitmq" || g.adapter == "amqp10"
 		if got.Header(consumer.HeaderEventID) != m.ID || got.Header("h") != "v" || string(got.Body) != "body" || hasID && got.ID != m.ID {
-			t.Errorf("got %+v", got)
+			t.Errorf("message = %+v, want the published ID, header and body", got)
 		}
 	})
 }
@@ -40,16 +41,16 @@ func TestRedis8DeduplicatesPublishes(t *testing.T) {
 	client := connectRedis(must(redis8Server())(t).url)
 	t.Cleanup(func() { _ = client.Close() })
 	q := &queue{publisher: redisstream.NewPublisher(client, "shop"), topic: uniqueName()}
-	q.publish(t, keyed("", "a", "b")...)
-	q.publish(t, keyed("", "a")...)
+	q.publish(t, messagesWithKey("", "a", "b")...)
+	q.publish(t, messagesWithKey("", "a")...)
 	if n := must(client.XLen(t.Context(), q.topic).Result())(t); n != 2 {
-		t.Errorf("%d entries", n)
+		t.Errorf("the stream has %d entries, want 2", n)
 	}
 }
 
 // A bad message must neither count as published, nor pause the relay as an outage would.
 func TestPublisherReportsBadMessages(t *testing.T) {
-	each(t, goTargets, func(t *testing.T, g target) {
+	forEachTarget(t, goTargets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		bad := []outbox.Event{{Topic: q.topic + "-missing", Body: []byte("x")}, {Topic: q.topic, Body: []byte(strings.Repeat("x", 1<<20+1))}}
 		if g.adapter == "redis" {
@@ -58,21 +59,21 @@ func TestPublisherReportsBadMessages(t *testing.T) {
 		for _, e := range bad {
 			e.ID = "bad"
 			batch := []outbox.Message{{Event: e}, {Event: outbox.Event{ID: "good", Topic: q.topic, Body: []byte("x")}}}
-			if errs := q.publisher.Publish(deadline(t), batch); errs[0] == nil || errors.Is(errs[0], outbox.ErrUnavailable) || errs[1] != nil {
-				t.Errorf("%d bytes to %s: %v", len(e.Body), e.Topic, errs)
+			if errs := q.publisher.Publish(timeoutContext(t), batch); errs[0] == nil || errors.Is(errs[0], outbox.ErrUnavailable) || errs[1] != nil {
+				t.Errorf("%d bytes to %s: errors = %v, want a non-outage error for the bad message only", len(e.Body), e.Topic, errs)
 			}
 		}
 	})
 }
 
 // The broker rejects whole batches, so only the client's limit identifies a record.
-func TestKafkaPublisherReportsPoison(t *testing.T) {
+func TestKafkaPublisherReportsPoisonOnlyAboveTheClientLimit(t *testing.T) {
 	t.Parallel()
 	q := newQueue(t, target{adapter: "kafka"}, queueOptions{sizeLimit: 200_000})
-	for poison, body := range map[bool][]byte{true: make([]byte, 1<<20), false: noise()} {
-		err := q.publisher.Publish(deadline(t), []outbox.Message{{Event: outbox.Event{ID: "large", Topic: q.topic, Body: body}}})[0]
+	for poison, body := range map[bool][]byte{true: make([]byte, 1<<20), false: randomBytes()} {
+		err := q.publisher.Publish(timeoutContext(t), []outbox.Message{{Event: outbox.Event{ID: "large", Topic: q.topic, Body: body}}})[0]
 		if err == nil || errors.Is(err, outbox.ErrPoison) != poison {
-			t.Errorf("%d bytes: %v", len(body), err)
+			t.Errorf("%d bytes: error = %v, want a failure with ErrPoison = %v", len(body), err, poison)
 		}
 	}
 }
@@ -83,13 +84,13 @@ func (q *queue) wantUnavailable(t *testing.T) {
 	defer cancel()
 	errs := q.publisher.Publish(ctx, []outbox.Message{{Event: outbox.Event{ID: "unsent", Topic: q.topic, Body: []byte("{}")}}})
 	if !errors.Is(errs[0], outbox.ErrUnavailable) {
-		t.Errorf("%s: %v", q.target, errs[0])
+		t.Errorf("%s: Publish = %v, want ErrUnavailable", q.target, errs[0])
 	}
 }
 
-func TestJetStreamRejectsBackOff(t *testing.T) {
-	each(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestJetStreamConsumerWithBackOffIsAConfigError(t *testing.T) {
+	forEachTarget(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		js := must(connectNATS(s.URL))(t)
 		defer js.Conn().Close()
 		must(js.UpdateConsumer(t.Context(), s.name, natsjs.ConsumerConfig{Durable: group, MaxDeliver: 5, BackOff: []time.Duration{time.Second, time.Minute}}))(t)
@@ -97,9 +98,9 @@ func TestJetStreamRejectsBackOff(t *testing.T) {
 	})
 }
 
-func TestRedisReportsTrimmedEntries(t *testing.T) {
+func TestRedisDeadLettersPendingEntriesThatWereTrimmed(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{adapter: "redis"}, queueOptions{})
+	s := newScenario(t, target{adapter: "redis"}, queueOptions{})
 	client := connectRedis(s.URL)
 	t.Cleanup(func() { _ = client.Close() })
 	id := must(client.XAdd(t.Context(), &redis.XAddArgs{Stream: s.name, Values: []string{"id", "lost"}}).Result())(t)
@@ -107,9 +108,9 @@ func TestRedisReportsTrimmedEntries(t *testing.T) {
 	check(t, client.XTrimMaxLen(t.Context(), s.name, 0).Err())
 	// An entry with flat fields and no body works too.
 	check(t, client.XAdd(t.Context(), &redis.XAddArgs{Stream: s.name, Values: []string{"id", s.name}}).Err())
-	s.start("")
+	s.startWorker("")
 	if m := fetch(t, s.dead, 1)[0]; m.Header("entry") != id || m.Header(consumer.HeaderReason) != string(redisstream.ReasonTrimmed) {
-		t.Errorf("dead letter: %v", m.Headers)
+		t.Errorf("dead letter headers = %v, want the entry's ID and ReasonTrimmed", m.Headers)
 	}
 	s.await("the flat entry", func() bool { return len(s.ledger("effect", "")) == 1 })
 }

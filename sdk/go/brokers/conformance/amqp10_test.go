@@ -30,30 +30,31 @@ var (
 
 func (q *queue) sendAMQP(t *testing.T, messages ...*goamqp.Message) {
 	t.Helper()
-	sender := must(amqp10Session(t, q.URL).NewSender(deadline(t), q.topic, nil))(t)
+	sender := must(amqp10Session(t, q.URL).NewSender(timeoutContext(t), q.topic, nil))(t)
 	for _, m := range messages {
-		check(t, sender.Send(deadline(t), m, nil))
+		check(t, sender.Send(timeoutContext(t), m, nil))
 	}
 }
 
 // next returns the first message of a subscription, and a function that acknowledges it and ends the session.
 func (q *queue) next(t *testing.T, sub consumer.Subscription) (d consumer.Delivery, ack func()) {
 	t.Helper()
-	ctx := deadline(t)
+	ctx := timeoutContext(t)
 	session := must(q.broker(t).Connect(ctx, sub))(t)
 	t.Cleanup(func() { _ = session.Close(context.Background()) })
 	poll.EventuallyNoError(t, "a message", func() error { return session.Fetch(ctx, 1, func(got consumer.Delivery) { d = got }) })
 	return d, func() { check(t, errors.Join(d.Receipt.Ack(ctx, nil), session.Close(ctx))) }
 }
 
-// travel parks a message twice, dead-letters it, and puts it back as a replay does. It returns each delivery.
-func (q *queue) travel(t *testing.T, m *goamqp.Message) (messages []consumer.Message) {
+// forwardThroughAllQueues parks a message twice, dead-letters it, and puts it back as a replay
+// does. It returns each delivery.
+func (q *queue) forwardThroughAllQueues(t *testing.T, m *goamqp.Message) (messages []consumer.Message) {
 	t.Helper()
 	q.sendAMQP(t, m)
 	var from consumer.Subscription
 	for _, to := range []consumer.Destination{consumer.Parking, consumer.Parking, consumer.DeadLetter, consumer.DeadLetter} {
 		d, ack := q.next(t, from)
-		check(t, d.Receipt.Forward(deadline(t), to, map[string]string{consumer.HeaderReason: "TEST"}))
+		check(t, d.Receipt.Forward(timeoutContext(t), to, map[string]string{consumer.HeaderReason: "TEST"}))
 		ack()
 		messages, from = append(messages, d.Message), consumer.Subscription{Parked: to == consumer.Parking, DeadLetters: to == consumer.DeadLetter}
 	}
@@ -77,7 +78,8 @@ func (q *queue) consume(t *testing.T, cfg consumer.Config, handle func(*consumer
 	return c, runUntilStopped(t, c.Run)
 }
 
-func TestAMQP10TypedBodies(t *testing.T) {
+// Each key of the table is the body that a handler must see. Every copy must keep the AMQP types.
+func TestAMQP10TypedBodiesBecomeTextAndSurviveCopies(t *testing.T) {
 	id, at := goamqp.UUID{15: 1}, time.UnixMilli(1767323045120)
 	var described goamqp.Message
 	check(t, described.UnmarshalBinary([]byte{0, 0x53, amqpValue, 0, 0xa3, 3, 'u', 'r', 'l', 0xa1, 1, 'x'}))
@@ -101,37 +103,38 @@ func TestAMQP10TypedBodies(t *testing.T) {
 		raw, _ := m.Raw.(*goamqp.Message)
 		return fmt.Sprintf("%T %#[1]v %#v %#v", raw.Value, raw.Sequence, raw.Data)
 	}
-	each(t, amqp10Targets, func(t *testing.T, g target) {
+	forEachTarget(t, amqp10Targets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		for want, m := range bodies {
-			deliveries := q.travel(t, m)
+			deliveries := q.forwardThroughAllQueues(t, m)
 			for i, got := range deliveries {
 				if string(got.Body) != want || sections(got) != sections(deliveries[0]) {
-					t.Errorf("delivery %d of %s is %s, from %s", i, want, got.Body, sections(got))
+					t.Errorf("delivery %d: want the body %s and the original sections, got %s from %s", i, want, got.Body, sections(got))
 				}
 			}
 		}
 	})
 }
 
-// releasedBodies gives a map as the released adapter did.
-type releasedBodies struct {
+// legacyBodyBroker formats a map body as the previous release's adapter did.
+type legacyBodyBroker struct {
 	consumer.Broker
 	consumer.Session
 }
 
-func (r releasedBodies) Connect(ctx context.Context, sub consumer.Subscription) (_ consumer.Session, err error) {
+func (r legacyBodyBroker) Connect(ctx context.Context, sub consumer.Subscription) (_ consumer.Session, err error) {
 	r.Session, err = r.Broker.Connect(ctx, sub)
 	return r, err
 }
 
-func (r releasedBodies) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
+func (r legacyBodyBroker) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	return r.Session.Fetch(ctx, limit, func(d consumer.Delivery) {
 		d.Message.Body, d.Message.LegacyBody = fmt.Append(nil, reflect.ValueOf(d.Message.Raw).Elem().FieldByName("Value")), nil
 		deliver(d)
 	})
 }
 
+// Workers of the previous and the current release alternate, and must recognize each other's events.
 func TestAMQP10MapIsADuplicateInAMixedFleet(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]consumer.Config{
@@ -143,7 +146,7 @@ func TestAMQP10MapIsADuplicateInAMixedFleet(t *testing.T) {
 	} {
 		q := newQueue(t, amqp10Targets[0], queueOptions{})
 		// Each worker gets one new event, and the one that its predecessor has recorded.
-		for round, broker := range []consumer.Broker{releasedBodies{Broker: q.broker(t)}, q.broker(t), releasedBodies{Broker: q.broker(t)}} {
+		for round, broker := range []consumer.Broker{legacyBodyBroker{Broker: q.broker(t)}, q.broker(t), legacyBodyBroker{Broker: q.broker(t)}} {
 			for n := max(round-1, 0); n <= round; n++ {
 				id := fmt.Sprint(q.name, "-", n)
 				q.sendAMQP(t, &goamqp.Message{Properties: &goamqp.MessageProperties{MessageID: id}, Value: map[string]any{"id": id, "total": 7}})
@@ -155,13 +158,13 @@ func TestAMQP10MapIsADuplicateInAMixedFleet(t *testing.T) {
 				return int(runs.Load())+int(c.Stats().Duplicates+c.Stats().DeadLettered) == min(round+1, 2)
 			})
 			if stop(); runs.Load() != 1 || c.Stats().DeadLettered > 0 {
-				t.Errorf("%s, worker %d: %d runs, %+v", name, round, runs.Load(), c.Stats())
+				t.Errorf("%s, worker %d: %d runs with stats %+v, want 1 run and no dead letters", name, round, runs.Load(), c.Stats())
 			}
 		}
 	}
 }
 
-func TestAMQP10MapHasJSONFields(t *testing.T) {
+func TestAMQP10MapBodyWorksWithJSONFieldIDs(t *testing.T) {
 	t.Parallel()
 	lenient := func(m *consumer.Message) (string, error) {
 		id, _ := consumer.JSONField("/id")(m)
@@ -175,7 +178,7 @@ func TestAMQP10MapHasJSONFields(t *testing.T) {
 		var runs atomic.Int32
 		c, stop := q.consume(t, consumer.Config{ID: id}, func(m *consumer.Message) error {
 			if runs.Add(1); !strings.HasPrefix(string(m.Body), `{"id":`) {
-				t.Errorf("the handler got %s", m.Body)
+				t.Errorf("the handler got %s, want a JSON object", m.Body)
 			}
 			return nil
 		})
@@ -184,16 +187,17 @@ func TestAMQP10MapHasJSONFields(t *testing.T) {
 	}
 }
 
-func TestAMQP10CopiesPassDuplicateDetection(t *testing.T) {
-	each(t, []target{artemisTargets[0], serviceBus}, func(t *testing.T, g target) {
+// The broker drops a message whose ID it has seen, but must not drop the adapter's copies.
+func TestAMQP10CopiesSurviveTheBrokersDuplicateDetection(t *testing.T) {
+	forEachTarget(t, []target{artemisTargets[0], serviceBus}, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		m := goamqp.NewMessage([]byte("x"))
 		m.Properties, m.ApplicationProperties = &goamqp.MessageProperties{MessageID: uint64(7)}, map[string]any{"_AMQ_DUPL_ID": "d"}
 		q.sendAMQP(t, m)
-		for i, got := range q.travel(t, m) {
+		for i, got := range q.forwardThroughAllQueues(t, m) {
 			raw, _ := got.Raw.(*goamqp.Message)
 			if delete(got.Headers, consumer.HeaderReason); got.ID != "7" || raw.Properties.MessageID != uint64(7) || fmt.Sprint(got.Headers) != "map[_AMQ_DUPL_ID:d]" {
-				t.Errorf("delivery %d has the ID %q and the headers %v", i, got.ID, got.Headers)
+				t.Errorf("delivery %d has the ID %q and the headers %v, want the original's", i, got.ID, got.Headers)
 			}
 		}
 		if n := q.backlog(); n != 0 {
@@ -202,22 +206,23 @@ func TestAMQP10CopiesPassDuplicateDetection(t *testing.T) {
 	})
 }
 
-// A released worker left the original's message-id on a copy.
-func TestServiceBusReadsReleasedCopies(t *testing.T) {
+// A worker of the previous release left the original's message-id on a copy.
+func TestServiceBusCopyFromAnEarlierReleaseKeepsItsID(t *testing.T) {
 	t.Parallel()
 	q := newQueue(t, serviceBus, queueOptions{})
 	q.topic += ".parked"
 	q.publish(t, outbox.Message{Event: outbox.Event{ID: "original", Body: []byte("x")}})
 	for range 2 {
 		d, ack := q.next(t, consumer.Subscription{Parked: true})
-		check(t, d.Receipt.Forward(deadline(t), consumer.Parking, nil))
+		check(t, d.Receipt.Forward(timeoutContext(t), consumer.Parking, nil))
 		if ack(); d.Message.ID != "original" {
-			t.Errorf("ID %q", d.Message.ID)
+			t.Errorf("message ID = %q, want original", d.Message.ID)
 		}
 	}
 }
 
-func TestServiceBusLockOutlastsParking(t *testing.T) {
+// The worker holds each parked message for longer than one lock, so it must renew the locks.
+func TestServiceBusLocksAreRenewedWhileParkedMessagesWait(t *testing.T) {
 	t.Parallel()
 	const events, parkDelay = 3, busLock + 2*time.Second
 	q := newQueue(t, serviceBus, queueOptions{})
@@ -234,12 +239,13 @@ func TestServiceBusLockOutlastsParking(t *testing.T) {
 		return len(bus.queues[q.topic]) == 0 || c.Stats().Received > events
 	})
 	if stats := c.Stats(); runs.Load() != events || stats.Received != events || stats.BrokerErrors > 0 {
-		t.Errorf("%d runs, %+v", runs.Load(), stats)
+		t.Errorf("%d runs with stats %+v, want 3 runs, no redeliveries and no broker errors", runs.Load(), stats)
 	}
 }
 
 // The emulation passes annotations on, so the test sets those that Service Bus would.
-func TestServiceBusSequenceNumberIsReused(t *testing.T) {
+// Three messages have one sequence number. Only the last two also share an enqueue time.
+func TestServiceBusReusedSequenceNumberIsANewEvent(t *testing.T) {
 	t.Parallel()
 	q := newQueue(t, serviceBus, queueOptions{})
 	var runs atomic.Int32
@@ -255,6 +261,6 @@ func TestServiceBusSequenceNumberIsReused(t *testing.T) {
 	}
 	poll.Eventually(t, "the messages", func() bool { stats := c.Stats(); return stats.Received >= 3 && stats.InFlight == 0 })
 	if runs.Load() != 2 {
-		t.Errorf("%d runs", runs.Load())
+		t.Errorf("%d runs, want 2", runs.Load())
 	}
 }

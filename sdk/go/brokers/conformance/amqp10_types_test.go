@@ -39,7 +39,9 @@ func (s *splicer) Write(frame []byte) (int, error) {
 	return s.Conn.Write(frame)
 }
 
-func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
+// Such a value must not break the connection. A message that is nested too deeply to convert is
+// dead-lettered with its original bytes.
+func TestAMQP10TypesUnknownToTheLibraryReachTheHandler(t *testing.T) {
 	const (
 		char      = "73 000020ac"
 		decimal64 = "84 31800000000004e2"
@@ -49,12 +51,12 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 	for range 70 {
 		tooDeep = fmt.Sprintf("c0 %02x 01 %s", len(strings.ReplaceAll(tooDeep, " ", ""))/2+1, tooDeep)
 	}
-	each(t, amqp10Targets, func(t *testing.T, g target) {
+	forEachTarget(t, amqp10Targets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
-		s := &splicer{Conn: must(new(net.Dialer).DialContext(deadline(t), "tcp", must(url.Parse(q.URL))(t).Host))(t)}
-		conn := must(goamqp.NewConn(deadline(t), s, &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("guest", "guest")}))(t)
+		s := &splicer{Conn: must(new(net.Dialer).DialContext(timeoutContext(t), "tcp", must(url.Parse(q.URL))(t).Host))(t)}
+		conn := must(goamqp.NewConn(timeoutContext(t), s, &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("guest", "guest")}))(t)
 		t.Cleanup(func() { _ = conn.Close() })
-		sender := must(must(conn.NewSession(deadline(t), nil))(t).NewSender(deadline(t), q.topic, nil))(t)
+		sender := must(must(conn.NewSession(timeoutContext(t), nil))(t).NewSender(timeoutContext(t), q.topic, nil))(t)
 		long := strings.Repeat("x", 300_000) // several frames
 		for id, m := range map[string]*goamqp.Message{
 			"body":       {Value: map[string]any{"currency": s.value(t, char), "total": s.value(t, decimal64)}},
@@ -65,7 +67,7 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 			"unreadable": {Value: s.value(t, tooDeep)},
 		} {
 			m.Properties = &goamqp.MessageProperties{MessageID: q.name + id}
-			check(t, sender.Send(deadline(t), m, nil))
+			check(t, sender.Send(timeoutContext(t), m, nil))
 		}
 		var mu sync.Mutex
 		got := map[string]string{}
@@ -82,15 +84,15 @@ func TestAMQP10TypesThatTheLibraryLacks(t *testing.T) {
 		stop()
 		want := map[string]string{"body": `{"currency":"€","total":"12.50"}`, "header": "text12.50", "long": `["€","long"]`, "plain": "long", "key": `[["/w==",true]]`}
 		if !maps.Equal(got, want) || c.Stats().Reconnects > 0 {
-			t.Fatalf("handled %.200s, %+v", fmt.Sprint(got), c.Stats())
+			t.Fatalf("handled %.200s with stats %+v, want %v and no reconnects", fmt.Sprint(got), c.Stats(), want)
 		}
 		if result, err := c.Replay(context.Background(), consumer.ReplayOptions{}); err != nil || len(got) > len(want) {
-			t.Errorf("the replay: %+v, %v", result, err)
+			t.Errorf("Replay = %+v, %v; want no error and no handler run for the unreadable message", result, err)
 		}
 		dead := fetch(t, q.dead, 1)[0]
 		original := must(hex.DecodeString(strings.ReplaceAll(binaryKey, " ", "")))(t)
 		if dead.ID != q.name+"unreadable" || dead.Header(consumer.HeaderReason) != string(consumer.ReasonInvalid) || !bytes.HasSuffix(dead.Body, original) {
-			t.Errorf("the dead letter: %s, %v, %x", dead.ID, dead.Headers, dead.Body)
+			t.Errorf("dead letter = %s, %v, %x; want the unreadable message with ReasonInvalid and its original bytes", dead.ID, dead.Headers, dead.Body)
 		}
 	})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/brokers/amqp10"
 )
 
-var artemisServer = shared("artemis", func(dir, port string) (*server, error) {
-	return program("amqp", port, nil, "java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+var artemisServer = sharedServer("artemis", func(dir, port string) (*server, error) {
+	return newServerProcess("amqp", port, nil, "java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
 		"-Dport="+port, "-Ddir="+dir, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", filepath.Join(tools, "brokers/artemis/*"),
 		"testdata/Artemis.java", "testdata/artemis.xml"), nil
 })
@@ -35,13 +35,13 @@ func amqp10Session(t testing.TB, url string) *goamqp.Session {
 	t.Helper()
 	conn := must(amqp10URL(url)(deadline(t)))(t)
 	t.Cleanup(func() { _ = conn.Close() })
-	return must(conn.NewSession(deadline(t), nil))(t)
+	return must(conn.NewSession(timeoutContext(t), nil))(t)
 }
 
 // manage calls a management operation, and returns its result as JSON.
 func (a *artemis) manage(resource, operation string, args ...any) string {
 	a.t.Helper()
-	ctx := deadline(a.t)
+	ctx := timeoutContext(a.t)
 	replies := must(a.session.NewReceiver(ctx, "", &goamqp.ReceiverOptions{DynamicAddress: true}))(a.t)
 	requests := must(a.session.NewSender(ctx, "activemq.management", nil))(a.t)
 	check(a.t, requests.Send(ctx, &goamqp.Message{

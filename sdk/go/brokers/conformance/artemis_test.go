@@ -13,59 +13,60 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-func TestArtemisHandlesAndDeadLetters(t *testing.T) {
+func TestArtemisRunsEventsOnceAndDeadLettersBadMessages(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, artemisTargets[0], queueOptions{})
-	w := s.start("")
-	s.send(1)
-	s.drain()
+	s := newScenario(t, artemisTargets[0], queueOptions{})
+	w := s.startWorker("")
+	s.sendRounds(1)
+	s.awaitSettled()
 	s.sendBad(consumer.ReasonHandlerFailed, event{ID: s.name + "-poison", Poison: true}, nil)
 	s.sendBad(consumer.ReasonNoID, event{}, nil)
 	s.sendBad(consumer.ReasonMismatch, event{ID: s.events[0], SleepMs: 99}, nil)
-	s.send(1)
-	s.verify()
-	if s.stop(w); s.backlog() != 0 {
-		t.Errorf("%d messages returned to the broker", s.backlog())
+	s.sendRounds(1)
+	s.verifyExactlyOnce()
+	if s.stopWorker(w); s.backlog() != 0 {
+		t.Errorf("%d messages returned to the broker after a clean stop, want 0", s.backlog())
 	}
 }
 
-func TestArtemisSurvivesCrashesAndParks(t *testing.T) {
+func TestArtemisWorkerCrashesRepeatNoEffect(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, artemisTargets[0], queueOptions{})
+	s := newScenario(t, artemisTargets[0], queueOptions{})
 	s.useShortLease()
 	s.crashAtEveryPoint()
 	if len(s.ledger("parked", "")) == 0 {
-		t.Error("no message was parked")
+		t.Error("no message was parked, so no crash left an event in doubt")
 	}
 }
 
-// eachRunningArtemis starts a test when its worker has handled some events.
-func eachRunningArtemis(t *testing.T, test func(*scene, *artemis)) {
+// eachRunningArtemis runs a test once its worker has handled some events. It then verifies
+// that each event ran once.
+func eachRunningArtemis(t *testing.T, test func(*scenario, *artemis)) {
 	t.Helper()
-	each(t, artemisTargets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		s.start("")
-		s.send(1)
-		s.drain()
+	forEachTarget(t, artemisTargets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 		test(s, connectArtemis(t))
-		s.verify()
+		s.verifyExactlyOnce()
 	})
 }
 
-func TestArtemisSourceDeletedAndRecreated(t *testing.T) {
-	eachRunningArtemis(t, func(s *scene, a *artemis) {
+func TestArtemisWorkerResumesAfterItsQueueIsRecreated(t *testing.T) {
+	eachRunningArtemis(t, func(s *scenario, a *artemis) {
 		a.deleteQueue(s.Name)
 		// The worker attaches again before the operator creates the queue.
 		s.await("a new link", func() bool {
 			return strings.Count(s.lastWorker().Output(), "retrying") > 1 || strings.Contains(a.manage("broker", "getAddressNames"), `"`+s.Name+`"`)
 		})
 		a.createQueue(s.Name, s.Name, "ANYCAST")
-		s.send(2)
+		s.sendRounds(2)
 	})
 }
 
-func TestArtemisSourcePurged(t *testing.T) {
-	eachRunningArtemis(t, func(s *scene, a *artemis) {
+func TestArtemisWorkerContinuesAfterItsQueueIsPurged(t *testing.T) {
+	eachRunningArtemis(t, func(s *scenario, a *artemis) {
 		// The worker holds the first message during the purge, and never gets the second.
 		held := event{ID: s.name + "-held", SleepMs: 1000}
 		s.events = append(s.events, held.ID)
@@ -75,24 +76,24 @@ func TestArtemisSourcePurged(t *testing.T) {
 		s.publish(s.t, outbox.Message{Event: outbox.Event{ID: "purged", Body: []byte(`{"id":"purged"}`)}})
 		a.manage("queue."+s.Name, "removeAllMessages")
 		a.manage("queue."+s.Name, "resume")
-		s.send(2)
+		s.sendRounds(2)
 	})
 }
 
-func TestArtemisDeadLetterQueueDeleted(t *testing.T) {
-	eachRunningArtemis(t, func(s *scene, a *artemis) {
+func TestArtemisDeadLetterSurvivesAMissingDeadLetterQueue(t *testing.T) {
+	eachRunningArtemis(t, func(s *scenario, a *artemis) {
 		a.deleteQueue(s.dead.Name)
 		s.sendBad(consumer.ReasonNoID, event{}, nil)
 		s.await("an attempt to copy", func() bool {
 			return strings.Contains(s.lastWorker().Output(), "forward") || len(missing(s.messages, s.ledger("settled", ""))) == 0
 		})
-		s.send(1)
+		s.sendRounds(1)
 		a.createQueue(s.dead.Name, s.dead.Name, "ANYCAST")
 	})
 }
 
-func TestArtemisPublisherDropsNothing(t *testing.T) {
-	each(t, artemisTargets, func(t *testing.T, g target) {
+func TestArtemisPublishFailsIfNoQueueWouldGetTheEvent(t *testing.T) {
+	forEachTarget(t, artemisTargets, func(t *testing.T, g target) {
 		q, a := newQueue(t, g, queueOptions{}), connectArtemis(t)
 		a.createQueue(q.Name+".topic", q.Name+".subscription", "MULTICAST")
 		a.manage("broker", "createAddress", q.Name+".unsubscribed", "MULTICAST")
@@ -104,16 +105,16 @@ func TestArtemisPublisherDropsNothing(t *testing.T) {
 			queues[".missing"] = ".missing"
 		}
 		for topic, queue := range queues {
-			err := q.publisher.Publish(deadline(t), []outbox.Message{{Event: outbox.Event{ID: "1", Topic: q.Name + topic}}})[0]
+			err := q.publisher.Publish(timeoutContext(t), []outbox.Message{{Event: outbox.Event{ID: "1", Topic: q.Name + topic}}})[0]
 			if queue == "" && !errors.Is(err, outbox.ErrNoTopic) || queue != "" && (err != nil || a.count(q.Name+queue) != 1) {
-				t.Errorf("%s: %v", topic, err)
+				t.Errorf("topic %s: error = %v, want one event in queue %q, or ErrNoTopic without a queue", topic, err, queue)
 			}
 		}
 	})
 }
 
 // Without the manage permission, the publisher cannot learn whether a topic has subscribers.
-func TestArtemisPublisherThatMayNotManage(t *testing.T) {
+func TestArtemisPublisherWithoutManageRightsRefusesTopics(t *testing.T) {
 	t.Parallel()
 	for user, missing := range map[string]error{"sender": outbox.ErrForbidden, "creator": nil} {
 		q, a := newQueue(t, artemisTargets[0], queueOptions{}), connectArtemis(t)
@@ -121,18 +122,18 @@ func TestArtemisPublisherThatMayNotManage(t *testing.T) {
 		p := amqp10.NewPublisher(amqp10URL(withUser(q.URL, user)))
 		t.Cleanup(p.Close)
 		for topic, want := range map[string]error{q.Name: nil, q.Name + ".topic": outbox.ErrForbidden, q.Name + ".missing": missing} {
-			if err := p.Publish(deadline(t), []outbox.Message{{Event: outbox.Event{ID: "1", Topic: topic}}})[0]; !errors.Is(err, want) {
-				t.Errorf("%s to %s: %v", user, topic, err)
+			if err := p.Publish(timeoutContext(t), []outbox.Message{{Event: outbox.Event{ID: "1", Topic: topic}}})[0]; !errors.Is(err, want) {
+				t.Errorf("user %s to %s: error = %v, want %v", user, topic, err, want)
 			}
 		}
 		if q.backlog() != 1 || missing == nil && a.count(q.Name+".missing") != 1 {
-			t.Errorf("%s lost an event", user)
+			t.Errorf("user %s: a confirmed event is not in its queue", user)
 		}
 	}
 }
 
 // A message from a JMS topic asks for multicast routing, which no destination has.
-func TestArtemisCopiesOfTopicMessages(t *testing.T) {
+func TestArtemisDeadLettersMessagesFromATopicSubscription(t *testing.T) {
 	t.Parallel()
 	q, a := newQueue(t, artemisTargets[1], queueOptions{}), connectArtemis(t)
 	q.topic = q.Name + ".topic"
@@ -146,8 +147,8 @@ func TestArtemisCopiesOfTopicMessages(t *testing.T) {
 		"destinations on the same topic": {Address: source},
 		"a missing destination":          {Address: q.Name, DeadLetter: q.Name + ".missing"},
 	} {
-		if _, err := amqp10.New(amqp10URL(q.URL), cfg).Inspect(deadline(t)); !errors.Is(err, consumer.ErrConfig) {
-			t.Errorf("%s: %v", name, err)
+		if _, err := amqp10.New(amqp10URL(q.URL), cfg).Inspect(timeoutContext(t)); !errors.Is(err, consumer.ErrConfig) {
+			t.Errorf("%s: Inspect = %v, want ErrConfig", name, err)
 		}
 	}
 	q.sendAMQP(t, &goamqp.Message{Annotations: goamqp.Annotations{"x-opt-jms-dest": int8(1), "x-opt-routing-type": int8(0)}, Value: "x"})
@@ -156,7 +157,7 @@ func TestArtemisCopiesOfTopicMessages(t *testing.T) {
 		func(*consumer.Message) error { return consumer.Permanent(errors.New("bad")) })
 	defer stop()
 	if m := fetch(t, q.dead, 1)[0]; string(m.Body) != "x" {
-		t.Errorf("dead letter %+v", m)
+		t.Errorf("dead letter = %+v, want the body x", m)
 	}
 }
 
@@ -169,7 +170,7 @@ func TestArtemisReplayEndsAtAnEmptyQueue(t *testing.T) {
 	for n := range 3 {
 		q.sendAMQP(t, &goamqp.Message{Properties: &goamqp.MessageProperties{MessageID: fmt.Sprint(q.name, "-", n)}, Data: [][]byte{make([]byte, 3<<20)}})
 	}
-	if result, err := c.Replay(deadline(t), consumer.ReplayOptions{}); err != nil || result.Replayed != 3 {
-		t.Errorf("%+v, %v", result, err)
+	if result, err := c.Replay(timeoutContext(t), consumer.ReplayOptions{}); err != nil || result.Replayed != 3 {
+		t.Errorf("Replay = %+v, %v; want 3 replayed", result, err)
 	}
 }

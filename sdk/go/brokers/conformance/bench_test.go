@@ -90,10 +90,10 @@ func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded
 		Name: "bench", Broker: q.broker(b), Handler: handler, Concurrency: benchInFlight, Logger: slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
 		ID: func(m *consumer.Message) (string, error) { once.Do(func() { start = time.Now() }); return id(m) },
 	}))(b)
-	defer background(b, c.Run)()
-	for ctx := deadline(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
+	defer runInBackground(b, c.Run)()
+	for ctx := timeoutContext(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
 		if ctx.Err() != nil {
-			b.Fatalf("stalled: %+v", c.Stats())
+			b.Fatalf("the consumer stalled: stats = %+v", c.Stats())
 		}
 	}
 	once.Do(func() { start = time.Now() }) // for n = 0

@@ -19,7 +19,8 @@ func workerWithClients(versions string) []string {
 	return []string{node, "--import", filepath.Join(dir, "clients/register.mjs"), filepath.Join(dir, "worker.mjs")}
 }
 
-func TestOtherClientVersions(t *testing.T) {
+// The TypeScript worker must get through a purge, a recreated queue and a dead-letter replay.
+func TestTypeScriptWorkerRunsOnTheOldestAndNewestClients(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		target
@@ -27,13 +28,13 @@ func TestOtherClientVersions(t *testing.T) {
 	}{{target{"kafka", "", true}, "oldest"}, {target{"kafka", "", true}, "newest"}, {target{"rabbitmq", "quorum", true}, "oldest"}} {
 		t.Run(c.adapter+"-"+c.versions, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, c.target, queueOptions{})
+			s := newScenario(t, c.target, queueOptions{})
 			s.clients = c.versions
-			everydayOperations(s)
+			purgeAndRecreateQueues(s)
 			clear(s.bad)
-			s.stop(s.lastWorker())
+			s.stopWorker(s.lastWorker())
 			s.topic = s.dead.Name
-			s.sendOnce(2, 0)
+			s.sendDistinct(2, 0)
 			s.wantReplay(consumer.ReplayOptions{}, "replayed=2,")
 		})
 	}

@@ -20,55 +20,55 @@ func TestBrokerRestartLosesNothingAndPublishersReportTheOutage(t *testing.T) {
 			if broker == "redis" {
 				syncEveryWrite(t, server)
 			}
-			var scenes []*scene
-			var rejecting []*queue
+			var scenes []*scenario
+			var mustFailPublishing []*queue
 			for _, g := range targets {
 				if g.adapter == broker || g.adapter == "amqp10" && broker == "rabbitmq" {
-					s := newScene(t, g, queueOptions{})
-					s.start("")
-					s.send(1)
+					s := newScenario(t, g, queueOptions{})
+					s.startWorker("")
+					s.sendRounds(1)
 					scenes = append(scenes, s)
 					if broker == "rabbitmq" {
-						rejecting = append(rejecting, s.queue)
+						mustFailPublishing = append(mustFailPublishing, s.queue)
 					}
 				}
 			}
 			if broker != "rabbitmq" { // these clients may still send a failed message after the restart
-				rejecting = append(rejecting, newQueue(t, target{adapter: broker}, queueOptions{}))
+				mustFailPublishing = append(mustFailPublishing, newQueue(t, target{adapter: broker}, queueOptions{}))
 			}
 			// The workers are connected and hold messages when the broker dies.
 			for _, s := range scenes {
-				s.drain()
+				s.awaitSettled()
 			}
 			var sending sync.WaitGroup
 			for _, s := range scenes {
-				s.slow = 500 * time.Millisecond
-				sending.Go(func() { s.send(2) })
+				s.extraHandlerTime = 500 * time.Millisecond
+				sending.Go(func() { s.sendRounds(2) })
 			}
 			sending.Wait()
 			server.kill()
-			for _, q := range rejecting {
+			for _, q := range mustFailPublishing {
 				q.wantUnavailable(t)
 			}
 			time.Sleep(2 * ackTimeout)
 			check(t, server.start())
 			for _, s := range scenes {
-				s.slow = 0
-				s.send(2)
+				s.extraHandlerTime = 0
+				s.sendRounds(2)
 			}
 			for _, s := range scenes {
-				s.verify()
+				s.verifyExactlyOnce()
 			}
 		})
 	}
 }
 
-func TestDuplicatesAndBadMessages(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		w := s.start("")
-		s.send(1)
-		s.drain()
+func TestDuplicatesRunOnceAndBadMessagesAreDeadLettered(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		w := s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 		// With these headers, a copy exceeds the ten attributes that SQS allows.
 		headers := map[string]string{}
 		for i := range 8 {
@@ -77,16 +77,16 @@ func TestDuplicatesAndBadMessages(t *testing.T) {
 		s.sendBad(consumer.ReasonHandlerFailed, event{ID: s.name + "-poison", Poison: true}, headers)
 		s.sendBad(consumer.ReasonNoID, event{}, headers)
 		s.sendBad(consumer.ReasonMismatch, event{ID: s.events[0], SleepMs: 99}, headers)
-		s.send(3)
-		for id, m := range s.verify() {
+		s.sendRounds(3)
+		for id, m := range s.verifyExactlyOnce() {
 			if m.Header("h7") != "välue" || m.Header(consumer.HeaderError) == "" || !strings.Contains(m.Header(consumer.HeaderTopic), s.name) || len(m.Body) == 0 {
-				t.Errorf("dead letter %s = %v %s", id, m.Headers, m.Body)
+				t.Errorf("dead letter %s = %v %s, want its original headers and body, an error and its topic", id, m.Headers, m.Body)
 			}
 		}
 		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
-		s.stop(w)
+		s.stopWorker(w)
 		if n := s.backlog(); n != 0 {
-			t.Errorf("%d messages returned to the broker", n)
+			t.Errorf("%d messages returned to the broker after a clean stop, want 0", n)
 		}
 		if strings.Contains(w.Output(), "operation=close") {
 			t.Error("the session did not close cleanly")
@@ -94,98 +94,98 @@ func TestDuplicatesAndBadMessages(t *testing.T) {
 	})
 }
 
-func TestKillUnderHold(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestKilledWorkersRepeatNoEffectUnderHold(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.useShortLease()
 		s.crashAtEveryPoint()
 		if len(s.ledger("parked", "")) == 0 {
-			t.Error("no message was parked")
+			t.Error("no message was parked, so no crash left an event in doubt")
 		}
 	})
 }
 
-func TestKillWithInbox(t *testing.T) {
-	each(t, loopTargets(), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestKilledWorkersRepeatNoEffectWithAnInbox(t *testing.T) {
+	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.useInbox()
 		s.crashAtEveryPoint()
 	})
 }
 
-func (s *scene) crashAtEveryPoint() {
+func (s *scenario) crashAtEveryPoint() {
 	for _, point := range []string{"before-effect", "after-effect", "before-ack"} {
-		s.send(1)
-		w := s.start(point)
+		s.sendRounds(1)
+		w := s.startWorker(point)
 		s.await("a crash "+point, w.Exited)
 		if w.ExitCode() != -1 {
-			s.t.Fatalf("the worker exited with code %d", w.ExitCode())
+			s.t.Fatalf("the worker exited with code %d, want it killed by a signal", w.ExitCode())
 		}
 	}
-	s.start("")
-	s.verify()
+	s.startWorker("")
+	s.verifyExactlyOnce()
 }
 
 // The outage outlasts the lease and five broker timeouts. It begins with idle handlers,
 // because a loop whose handlers are all busy fetches nothing anyway.
-func TestWarifuOutage(t *testing.T) {
+func TestWarifuOutageDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 	const deliveryLimit = 5
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 3 * time.Second})
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 3 * time.Second})
 		s.warifu = must(startWarifu(s.dir))(t)
 		t.Cleanup(func() { s.warifu.Kill() })
 		s.useShortLease()
-		restarted := s.start("")
-		s.start("")
-		s.send(1)
-		s.drain()
+		restarted := s.startWorker("")
+		s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 
 		s.warifu.Kill()
-		s.send(3)
+		s.sendRounds(3)
 		time.Sleep(s.ackTimeout)
 		restarted.Kill()
-		s.start("")
+		s.startWorker("")
 		time.Sleep(deliveryLimit * s.ackTimeout)
 		check(t, s.warifu.start())
-		s.verify()
+		s.verifyExactlyOnce()
 		// Kafka counts no deliveries, and repeats them in every rebalance.
 		if n := len(s.ledger("delivered", "")) - len(s.ledger("parked", "")); g.adapter != "kafka" && n > 2*len(s.messages) {
-			t.Errorf("%d deliveries of %d messages", n, len(s.messages))
+			t.Errorf("%d deliveries of %d messages, want at most two each", n, len(s.messages))
 		}
 	})
 }
 
 func TestSlowHandlerKeepsItsMessage(t *testing.T) {
 	timed := []target{{adapter: "jetstream"}, {adapter: "sqs"}, {adapter: "redis"}, {"jetstream", "", true}, {"sqs", "", true}}
-	each(t, timed, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: 3 * time.Second})
+	forEachTarget(t, timed, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: 3 * time.Second})
 		s.useInbox()
 		e := event{ID: "slow", SleepMs: int(5 * s.ackTimeout.Milliseconds())}
 		s.events = append(s.events, e.ID)
 		s.publish(t, s.message("0", e))
-		s.start("")
-		s.verify()
+		s.startWorker("")
+		s.verifyExactlyOnce()
 		// A busy machine can delay a keep-alive. Without any, there are four or five deliveries.
 		if n := len(s.ledger("delivered", "")); n > 2 {
-			t.Errorf("%d deliveries", n)
+			t.Errorf("%d deliveries, want at most 2", n)
 		}
 	})
 }
 
-func TestOrderWithinAKey(t *testing.T) {
-	each(t, slices.DeleteFunc(slices.Clone(targets), func(g target) bool { return !g.ordered() }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestEventsOfOneKeyRunInPublicationOrder(t *testing.T) {
+	forEachTarget(t, slices.DeleteFunc(slices.Clone(targets), func(g target) bool { return !g.ordered() }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.publishToOneKey()
 		s.wantPublicationOrder()
 	})
 }
 
 // SQS hides the messages of a response that never reached its worker, and then delivers them again.
-func TestOrderAfterALostResponse(t *testing.T) {
-	each(t, []target{{"sqs", "fifo", false}, {"sqs", "fifo", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestSQSFIFOKeepsTheOrderAfterALostResponse(t *testing.T) {
+	forEachTarget(t, []target{{"sqs", "fifo", false}, {"sqs", "fifo", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.publishToOneKey()
-		ctx, lost := deadline(t), 0
+		ctx, lost := timeoutContext(t), 0
 		session := must(s.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: concurrency}))(t)
 		for lost == 0 { // a poll can end empty on a busy machine
 			check(t, session.Fetch(ctx, concurrency, func(consumer.Delivery) { lost++ }))
@@ -199,13 +199,13 @@ func TestOrderAfterALostResponse(t *testing.T) {
 }
 
 // A JetStream pull cannot be cancelled, and receives whatever the worker returns while it is open.
-func TestOrderAcrossADeploy(t *testing.T) {
-	each(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestJetStreamKeepsTheOrderAcrossADeploy(t *testing.T) {
+	forEachTarget(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.useInbox()
-		w := s.start("")
-		s.send(1)
-		s.drain()
+		w := s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 		earlier := len(s.ledger("delivered", ""))
 		for i := range concurrency - 1 {
 			e := event{ID: fmt.Sprint("e", i), SleepMs: 200}
@@ -213,20 +213,20 @@ func TestOrderAcrossADeploy(t *testing.T) {
 			s.publish(t, s.message("0", e))
 		}
 		s.await("the deliveries", func() bool { return len(missing(s.messages, s.ledger("delivered", ""))) == 0 })
-		s.stop(w)
+		s.stopWorker(w)
 		if got := s.ledger("delivered", "")[earlier:]; len(got) != concurrency-1 {
-			t.Errorf("the stopping worker received %v", got)
+			t.Errorf("the stopping worker received %v, want each message once", got)
 		}
-		s.start("")
-		s.verify()
-		if effects := s.ledger("effect", ""); !slices.Equal(effects[keys:], s.events[keys:]) {
-			t.Errorf("order = %v, after the deliveries %v", effects, s.ledger("delivered", "1"))
+		s.startWorker("")
+		s.verifyExactlyOnce()
+		if effects := s.ledger("effect", ""); !slices.Equal(effects[orderKeyCount:], s.events[orderKeyCount:]) {
+			t.Errorf("effects = %v after the deliveries %v, want publication order", effects, s.ledger("delivered", "1"))
 		}
 	})
 }
 
 // publishToOneKey sends as many events as one fetch returns. Each takes less time than the one before.
-func (s *scene) publishToOneKey() {
+func (s *scenario) publishToOneKey() {
 	for i := range concurrency {
 		e := event{ID: fmt.Sprint("e", i), SleepMs: 50 * (concurrency - i)}
 		s.events = append(s.events, e.ID)
@@ -234,55 +234,56 @@ func (s *scene) publishToOneKey() {
 	}
 }
 
-func (s *scene) wantPublicationOrder() {
+func (s *scenario) wantPublicationOrder() {
 	s.t.Helper()
 	s.useInbox() // parking would change the order, and the inbox parks nothing
-	s.start("")
-	s.verify()
+	s.startWorker("")
+	s.verifyExactlyOnce()
 	if effects := s.ledger("effect", ""); !slices.Equal(effects, s.events) {
-		s.t.Errorf("order = %v", effects)
+		s.t.Errorf("effects = %v, want publication order", effects)
 	}
 }
 
-func TestRebalance(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		s.slow = 200 * time.Millisecond
-		first := s.start("")
-		s.send(1)
-		s.drain()
-		s.start("")
+func TestEventsRunOnceWhileWorkersJoinAndLeave(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		s.extraHandlerTime = 200 * time.Millisecond
+		first := s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
+		s.startWorker("")
 		s.await("both workers to get events", func() bool {
-			if len(s.events)-len(s.ledger("effect", "")) < keys {
-				s.send(2)
+			if len(s.events)-len(s.ledger("effect", "")) < orderKeyCount {
+				s.sendRounds(2)
 			}
 			return len(s.ledger("effect", "1")) > 0
 		})
-		s.send(2)
-		s.stop(first)
-		s.send(1)
-		s.verify()
+		s.sendRounds(2)
+		s.stopWorker(first)
+		s.sendRounds(1)
+		s.verifyExactlyOnce()
 	})
 }
 
+// If no message has an event ID, the configuration is wrong, so nothing may be dead-lettered.
 func TestEveryIDMissingStopsTheWorker(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		for i := range 2 * keys {
-			s.publish(t, s.message(fmt.Sprint(i%keys), event{}))
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		for i := range 2 * orderKeyCount {
+			s.publish(t, s.message(fmt.Sprint(i%orderKeyCount), event{}))
 		}
 		s.wantConfigError()
 		s.await("the messages to return", func() bool { return s.backlog() == len(s.messages) })
 		if n := s.deadLetters(); n != 0 {
-			t.Errorf("%d dead letters", n)
+			t.Errorf("%d dead letters, want 0", n)
 		}
 	})
 }
 
 func TestMissingDestinationStopsTheWorker(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{noDeadLetter: true})
-		s.send(1)
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{noDeadLetter: true})
+		s.sendRounds(1)
 		s.wantConfigError()
 		if delivered := s.ledger("delivered", ""); len(delivered) > 0 || !strings.Contains(s.workers[0].Output(), "dead") {
 			t.Errorf("the worker fetched %v, or did not name the destination", delivered)
@@ -290,25 +291,25 @@ func TestMissingDestinationStopsTheWorker(t *testing.T) {
 	})
 }
 
-func (s *scene) wantConfigError() {
-	w := s.start("")
+func (s *scenario) wantConfigError() {
+	w := s.startWorker("")
 	s.await("the worker to stop", w.Exited)
 	if w.ExitCode() != exitConfig {
-		s.t.Fatalf("the worker exited with code %d", w.ExitCode())
+		s.t.Fatalf("the worker exited with code %d, want that of a configuration error", w.ExitCode())
 	}
 }
 
 // These brokers keep messages for longer than Warifu's default retention of two days.
-func TestShortRetentionIsReported(t *testing.T) {
+func TestWorkerWarnsIfRetentionIsShorterThanTheBrokers(t *testing.T) {
 	var readable []target
 	for _, g := range targets {
 		if g.variant == "" && g.adapter != "redis" {
 			readable = append(readable, g)
 		}
 	}
-	each(t, readable, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		w := s.start("")
+	forEachTarget(t, readable, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		w := s.startWorker("")
 		s.await("the warning", func() bool { return strings.Contains(w.Output(), consumer.WarnRetentionTooShort) })
 	})
 }

@@ -19,10 +19,11 @@ import (
 
 var quorumTargets = targetsWhere(func(g target) bool { return g.variant == "quorum" })
 
-// newDeployScene has workers with a retry period, whose adapters know the delivery limit.
-func newDeployScene(t *testing.T, g target, o queueOptions) *scene {
+// newDeployScenario has workers with a retry period, whose adapters know the delivery limit.
+// An event with Gated set keeps failing until openGate is called.
+func newDeployScenario(t *testing.T, g target, o queueOptions) *scenario {
 	t.Helper()
-	s := newScene(t, g, o)
+	s := newScenario(t, g, o)
 	s.DeliveryLimit = s.deliveryLimit
 	s.tuning = tuning{Consumer: "regrant", RetryPeriod: time.Hour, Gate: filepath.Join(s.dir, "gate")}
 	check(t, os.WriteFile(s.tuning.Gate, nil, 0o600))
@@ -30,7 +31,7 @@ func newDeployScene(t *testing.T, g target, o queueOptions) *scene {
 }
 
 // sendOrdered publishes n events of one key, one after the other. The first has the given fields.
-func (s *scene) sendOrdered(key string, n int, first event) {
+func (s *scenario) sendOrdered(key string, n int, first event) {
 	for range n {
 		first.ID = fmt.Sprint(s.name, "-", key, "-", len(s.events))
 		s.events = append(s.events, first.ID)
@@ -39,22 +40,23 @@ func (s *scene) sendOrdered(key string, n int, first event) {
 	}
 }
 
-func (s *scene) openGate() { check(s.t, os.Remove(s.tuning.Gate)) }
+func (s *scenario) openGate() { check(s.t, os.Remove(s.tuning.Gate)) }
 
-func (s *scene) awaitMore(kind string, n int) {
+func (s *scenario) awaitMore(kind string, n int) {
 	s.t.Helper()
 	want := min(len(s.ledger(kind, ""))+n, len(s.events))
 	s.await(fmt.Sprint(want, " of ", kind), func() bool { return len(s.ledger(kind, "")) >= want })
 }
 
-func (s *scene) awaitOwn(kind string, n int) {
+// awaitFromLastWorker waits until the newest worker has written n ledger lines of this kind.
+func (s *scenario) awaitFromLastWorker(kind string, n int) {
 	s.t.Helper()
 	s.await(fmt.Sprint(n, " of ", kind), func() bool { return len(s.ledger(kind, strconv.Itoa(len(s.workers)-1))) >= n })
 }
 
-// judgeOrder waits for every event. Each must have run after the one before it with its key. Only a killed
-// worker's last effect of a key may repeat.
-func (s *scene) judgeOrder(killed ...string) {
+// verifyOrderPerKey waits for every event. Each must have run after the one before it with its key.
+// Only a killed worker's last effect of a key may repeat.
+func (s *scenario) verifyOrderPerKey(killed ...string) {
 	s.t.Helper()
 	s.await("every effect", func() bool { return len(missing(s.events, s.ledger("effect", ""))) == 0 })
 	keyOf := func(id string) string { return strings.Split(id, "-")[1] }
@@ -75,9 +77,9 @@ func (s *scene) judgeOrder(killed ...string) {
 			mayRepeat[id]--
 		}
 		if mayRepeat[id] < 0 {
-			s.t.Errorf("%s has repeated", id)
+			s.t.Errorf("the effect of %s was repeated", id)
 		}
-		if n < latest[keyOf(id)] && (s.adapter != "sqs" || s.ordered()) {
+		if n < latest[keyOf(id)] && (s.adapter != "%s ran after the later event %s of the same key" || s.ordered()) {
 			s.t.Errorf("%s ran after %s", id, s.events[latest[keyOf(id)]])
 		}
 		seen[id], latest[keyOf(id)] = true, n
@@ -91,7 +93,7 @@ func TestRandomRestartsKeepTheOrder(t *testing.T) {
 			chosen := targetsWhere(func(g target) bool {
 				return g.variant != "transactional" && !(single && g.adapter == "sqs" && !g.ordered())
 			})
-			each(t, chosen, func(t *testing.T, g target) { testRandomRestarts(t, g, single) })
+			forEachTarget(t, chosen, func(t *testing.T, g target) { testRandomRestarts(t, g, single) })
 		})
 	}
 }
@@ -105,113 +107,113 @@ func testRandomRestarts(t *testing.T, g target, single bool) {
 	}
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(seed, uint64(slices.Index(targets, g))))
-	s := newDeployScene(t, g, queueOptions{})
+	s := newDeployScenario(t, g, queueOptions{})
 	s.tuning.SingleActive, s.tuning.DrainTimeout = single, 5*time.Second
 	for range (steps + 1) * eventsPerStep {
 		s.sendOrdered(strconv.Itoa(random.IntN(orderKeys)), 1, event{SleepMs: 20 + random.IntN(60)})
 	}
 	var killed []string
-	active := s.start("")
-	for step, kills := range random.Perm(steps) {
+	active := s.startWorker("")
+	for step, rank := range random.Perm(steps) {
 		var next *subprocess.Process
 		s.awaitMore("effect", 1+random.IntN(eventsPerStep/2))
 		if single {
-			next = s.start("")
+			next = s.startWorker("")
 			s.wantLogLine("standing by")
 			s.sendOrdered("0", eventsPerStep/2, event{SleepMs: 40}) // the backlog may have ended meanwhile
 		}
 		time.Sleep(time.Duration(random.IntN(80)) * time.Millisecond)
-		if kills < 2 {
+		if rank < 2 {
 			active.Kill()
 			killed = append(killed, strconv.Itoa(step))
 		} else {
-			s.stop(active)
+			s.stopWorker(active)
 		}
 		if active = next; single {
-			began := time.Now()
+			start := time.Now()
 			s.wantLogLine("is active")
-			t.Log("killed:", kills < 2, "takeover:", time.Since(began))
+			t.Log("killed:", rank < 2, "takeover:", time.Since(start))
 		} else {
-			active = s.start("")
+			active = s.startWorker("")
 			s.await("the worker to connect", func() bool { return len(s.ledger("connected", strconv.Itoa(step+1))) > 0 })
 		}
 	}
-	s.judgeOrder(killed...)
+	s.verifyOrderPerKey(killed...)
 }
 
 func TestCleanRestartsKeepTheOrderOnAQuorumQueue(t *testing.T) {
-	each(t, quorumTargets, func(t *testing.T, g target) {
+	forEachTarget(t, quorumTargets, func(t *testing.T, g target) {
 		const restarts, step = 12, 16
-		s := newDeployScene(t, g, queueOptions{})
+		s := newDeployScenario(t, g, queueOptions{})
 		for range restarts {
 			for len(s.events)-len(s.ledger("effect", "")) < 3*step {
 				s.sendOrdered(strconv.Itoa(len(s.events)%4), 1, event{SleepMs: 20})
 			}
-			w := s.start("")
-			s.awaitOwn("effect", step/2)
-			s.stop(w)
+			w := s.startWorker("")
+			s.awaitFromLastWorker("effect", step/2)
+			s.stopWorker(w)
 		}
-		s.start("")
-		s.judgeOrder()
+		s.startWorker("")
+		s.verifyOrderPerKey()
 	})
 }
 
-// The worker holds several prefetches behind a failing message. The last restarts come while it works them off.
-func TestWaitingMessageKeepsItsPlaceThroughDeploys(t *testing.T) {
+// The worker holds several prefetches behind a failing message. The last restarts come while it processes them.
+func TestMessagesBehindAFailingOneKeepTheirOrderAcrossDeploys(t *testing.T) {
 	chosen := targetsWhere(func(g target) bool { return g.variant == "quorum" || g.adapter == "jetstream" || g.adapter == "redis" })
-	each(t, chosen, func(t *testing.T, g target) {
+	forEachTarget(t, chosen, func(t *testing.T, g target) {
 		const held = 6 * concurrency
-		s := newDeployScene(t, g, queueOptions{deliveryLimit: 20})
+		s := newDeployScenario(t, g, queueOptions{deliveryLimit: 20})
 		s.sendOrdered("k", held, event{Gated: true, SleepMs: 30})
 		for deploy := range 5 {
-			w := s.start("")
-			s.awaitOwn("delivered", held)
+			w := s.startWorker("")
+			s.awaitFromLastWorker("delivered", held)
 			if deploy == 3 {
 				w.Kill()
 			} else {
-				s.stop(w)
+				s.stopWorker(w)
 			}
 		}
 		s.openGate()
 		for range 2 {
-			w := s.start("")
+			w := s.startWorker("")
 			s.sendOrdered("k", 3, event{SleepMs: 30}) // a slow test may have let the backlog end
-			s.awaitOwn("effect", 3)
-			s.stop(w)
+			s.awaitFromLastWorker("effect", 3)
+			s.stopWorker(w)
 		}
-		s.start("")
-		s.judgeOrder()
+		s.startWorker("")
+		s.verifyOrderPerKey()
 	})
 }
 
 func TestKilledWorkerGetsItsMessagesBackFirst(t *testing.T) {
 	for _, n := range []int{1, concurrency} {
 		t.Run(fmt.Sprint("concurrency ", n), func(t *testing.T) {
-			each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" || g.adapter == "redis" }), func(t *testing.T, g target) {
-				s := newDeployScene(t, g, queueOptions{ackTimeout: 6 * time.Second})
+			forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" || g.adapter == "redis" }), func(t *testing.T, g target) {
+				s := newDeployScenario(t, g, queueOptions{ackTimeout: 6 * time.Second})
 				s.tuning.Concurrency = n
 				s.sendOrdered("k", 30, event{SleepMs: 50})
-				w := s.start("")
+				w := s.startWorker("")
 				s.awaitMore("effect", 4)
 				w.Kill()
-				s.start("")
-				s.judgeOrder("0")
+				s.startWorker("")
+				s.verifyOrderPerKey("0")
 			})
 		})
 	}
 }
 
 func TestRestartDuringAWarifuOutageRepeatsNoEffect(t *testing.T) {
-	each(t, onePerAdapter, func(t *testing.T, g target) { testRestartDuringOutage(t, g, false) })
+	forEachTarget(t, onePerAdapter, func(t *testing.T, g target) { testRestartDuringOutage(t, g, false) })
 }
 
 func TestRestartAfterALostConnectionInAWarifuOutageRepeatsNoEffect(t *testing.T) {
-	each(t, quorumTargets, func(t *testing.T, g target) { testRestartDuringOutage(t, g, true) })
+	forEachTarget(t, quorumTargets, func(t *testing.T, g target) { testRestartDuringOutage(t, g, true) })
 }
 
 func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
 	t.Helper()
-	s := newDeployScene(t, g, queueOptions{})
+	s := newDeployScenario(t, g, queueOptions{})
 	s.warifu = must(startWarifu(s.dir))(t)
 	t.Cleanup(func() { s.warifu.Kill() })
 	check(t, s.warifu.declare("regrant", "REGRANT", 10*time.Second))
@@ -221,36 +223,36 @@ func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
 	for i := range concurrency / 2 {
 		s.sendOrdered(strconv.Itoa(i), 1, event{SleepMs: 3000})
 	}
-	var proxy *network
+	var proxy *faultProxy
 	if losesConnection {
-		proxy = newNetwork(t, strings.TrimPrefix(s.URL, "amqp://"))
+		proxy = newFaultProxy(t, strings.TrimPrefix(s.URL, "amqp://"))
 		s.URL = "amqp://" + proxy.address
 	}
-	w := s.start("")
+	w := s.startWorker("")
 	s.await("the grants", func() bool { return len(missing(s.events, s.ledger("granted", ""))) == 0 })
 	s.warifu.Kill()
-	s.awaitOwn("effect", concurrency/2)
+	s.awaitFromLastWorker("effect", concurrency/2)
 	if losesConnection {
 		for conn := range proxy.clients.Range {
 			_ = conn.(net.Conn).Close() // some have ended
 		}
 		s.wantLogLine("retrying", "fetch")
 	}
-	s.stop(w)
+	s.stopWorker(w)
 	s.openGate()
-	s.start("")
+	s.startWorker("")
 	check(t, s.warifu.start())
 	s.await("all messages", func() bool { return len(missing(s.messages, s.ledger("settled", ""))) == 0 })
-	s.judgeOrder()
+	s.verifyOrderPerKey()
 }
 
 func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
-	each(t, loopTargets(), func(t *testing.T, g target) {
-		s := newDeployScene(t, g, queueOptions{})
+	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
+		s := newDeployScenario(t, g, queueOptions{})
 		s.tuning.RetryPeriod = 24 * time.Hour // the second run is due after 22 minutes
 		s.sendOrdered("k", 2, event{FailAfterEffect: true})
 		for deploy := range 4 {
-			w := s.start("")
+			w := s.startWorker("")
 			s.await("the grant to end", func() bool {
 				if deploy == 0 {
 					return strings.Contains(w.Output(), "handler failed")
@@ -258,21 +260,21 @@ func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
 				record := must(s.claims("get", "--output", "json", "regrant", s.events[0]))(t)
 				return strings.Contains(record, "RELEASED") && strings.Contains(strings.ReplaceAll(record, " ", ""), fmt.Sprint(`"attempt":`, deploy+1))
 			})
-			if s.stop(w); len(s.ledger("effect", "")) != 1 || strings.Contains(w.Output(), "runs alone") {
-				t.Fatalf("effects after %d deploys: %v", deploy, s.ledger("effect", ""))
+			if s.stopWorker(w); len(s.ledger("effect", "")) != 1 || strings.Contains(w.Output(), "runs alone") {
+				t.Fatalf("effects after %d deploys = %v, want one, and no message treated as a crash", deploy, s.ledger("effect", ""))
 			}
 		}
 	})
 }
 
 // claims runs a subcommand of `warifu claims`.
-func (s *scene) claims(args ...string) (string, error) {
+func (s *scenario) claims(args ...string) (string, error) {
 	out, err := command(s.warifu.ClientEnv(), append([]string{s.warifu.binary, "claims"}, args...)...).Output()
 	return string(out), err
 }
 
 // sendFollowers publishes messages that the ledger's checks leave out.
-func (s *scene) sendFollowers(key string, n int) {
+func (s *scenario) sendFollowers(key string, n int) {
 	followers := make([]outbox.Message, n)
 	for i := range followers {
 		id := fmt.Sprint(s.name, "-follower-", i)
@@ -282,42 +284,43 @@ func (s *scene) sendFollowers(key string, n int) {
 }
 
 func TestBlockedKeyStopsOnlyItsKafkaPartition(t *testing.T) {
-	each(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
+	forEachTarget(t, []target{{adapter: "kafka"}, {"kafka", "", true}}, func(t *testing.T, g target) {
 		const followers = 4300
-		s := newDeployScene(t, g, queueOptions{})
+		s := newDeployScenario(t, g, queueOptions{})
 		s.sendOrdered("busy", 1, event{Gated: true})
 		s.sendFollowers("busy", followers)
-		s.start("")
-		s.awaitOwn("delivered", 4096+concurrency)
-		for i := range 2 * keys {
+		s.startWorker("")
+		s.awaitFromLastWorker("delivered", 4096+concurrency)
+		for i := range 2 * orderKeyCount {
 			s.sendOrdered(strconv.Itoa(i), 1, event{})
 		}
-		s.awaitOwn("effect", 1)
+		s.awaitFromLastWorker("effect", 1)
 		if n := len(s.ledger("delivered", "")); n >= followers {
-			t.Errorf("the worker has fetched %d records", n)
+			t.Errorf("the worker has fetched %d records, want it to pause the blocked partition", n)
 		}
 	})
 }
 
-func TestLoggedCommandEndsTheWaitOfABlockingEvent(t *testing.T) {
+// The worker logs a `warifu claims resolve` command for an event that blocks its key. The test runs it.
+func TestLoggedResolveCommandUnblocksTheKey(t *testing.T) {
 	// A FIFO group of SQS has no followers beyond one response.
-	each(t, slices.DeleteFunc(slices.Clone(loopTargets()), func(g target) bool { return g.adapter == "sqs" }), func(t *testing.T, g target) {
+	forEachTarget(t, slices.DeleteFunc(slices.Clone(loopTargets()), func(g target) bool { return g.adapter == "sqs" }), func(t *testing.T, g target) {
 		const followers = 300
-		s := newDeployScene(t, g, queueOptions{ackTimeout: 30 * time.Second})
+		s := newDeployScenario(t, g, queueOptions{ackTimeout: 30 * time.Second})
 		s.tuning.RetryPeriod = 24 * time.Hour
 		s.sendOrdered("busy", 1, event{FailAfterEffect: true})
 		s.sendFollowers("busy", followers)
-		w := s.start("")
+		w := s.startWorker("")
 		s.wantLogLine("warifu claims resolve")
 		fix := regexp.MustCompile(" claims resolve .*? regrant " + s.events[0]).FindString(w.Output())
 		check(t, run(command(s.warifu.ClientEnv(), "sh", "-c", `"$0"`+fix+" --yes", s.warifu.binary)))
-		s.awaitOwn("effect", 1+followers)
+		s.awaitFromLastWorker("effect", 1+followers)
 	})
 }
 
 func TestSingleActiveRefusesAStandardSQSQueue(t *testing.T) {
-	each(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
-		s := newDeployScene(t, g, queueOptions{})
+	forEachTarget(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
+		s := newDeployScenario(t, g, queueOptions{})
 		s.tuning.SingleActive = true
 		s.wantConfigError()
 	})

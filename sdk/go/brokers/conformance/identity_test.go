@@ -37,10 +37,12 @@ func position(m *consumer.Message) string {
 	return ""
 }
 
+// The event ID comes from the message's position at the broker. A parked copy has a new position,
+// so it must carry the original ID. A producer's forged identity headers must be ignored.
 func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 	const forged = "id=forged&time=&due=1"
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.useShortLease()
 		s.idSource = "position"
 		// On SQS, a copy of the first message has ten attributes, and one of the second has more.
@@ -60,25 +62,25 @@ func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 				return strings.Count(parked, "m0") >= 2 && strings.Count(parked, "m1") >= 2
 			})
 		}
-		w := s.start("")
+		w := s.startWorker("")
 		parkTwice("0")
-		s.stop(w)
+		s.stopWorker(w)
 		// The other SDK takes over the copies, if it has this adapter.
 		s.typescript = !g.typescript && slices.Contains(targets, target{g.adapter, g.variant, true})
-		s.start("")
+		s.startWorker("")
 		parkTwice("1")
 
 		s.operator.Warifu = s.warifu
 		s.await("the resolved messages", func() bool {
 			granted := s.ledger("granted", "")
 			if len(granted) > 2 || slices.Contains(granted, "forged") {
-				t.Fatalf("two messages ran as %v", granted)
+				t.Fatalf("granted events = %v, want at most 2 and none with the forged ID", granted)
 			}
 			check(t, s.operator.Resolve(t.Context(), func() []string { return granted }))
 			return len(missing(s.messages, s.ledger("settled", ""))) == 0
 		})
 		if granted, dead := s.ledger("granted", ""), s.deadLetters(); len(granted) != 2 || dead != 0 {
-			t.Errorf("two messages ran as %v, with %d dead letters", granted, dead)
+			t.Errorf("granted events = %v with %d dead letters, want 2 and 0", granted, dead)
 		}
 	})
 }

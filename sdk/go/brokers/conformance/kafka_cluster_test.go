@@ -15,38 +15,38 @@ import (
 )
 
 // Each node dies in turn under load, so every partition leader, coordinator and controller does.
-func TestKafkaLeaderFailover(t *testing.T) {
+func TestKafkaLeaderFailoverLosesAndRepeatsNothing(t *testing.T) {
 	if os.Getenv("WARIFU_SOAK") == "" {
 		t.Skip("soak tier: starts three Kafka brokers")
 	}
 	nodes, address := startKafkaCluster(t)
 	useKafka(t, address)
 	options := queueOptions{ackTimeout: 5 * time.Second}
-	var scenes []*scene
+	var scenes []*scenario
 	for _, g := range allKafka {
-		s := newScene(t, g, options)
-		s.slow = 200 * time.Millisecond
-		s.start("")
-		s.start("")
+		s := newScenario(t, g, options)
+		s.extraHandlerTime = 200 * time.Millisecond
+		s.startWorker("")
+		s.startWorker("")
 		scenes = append(scenes, s)
 	}
 	p := newPipeline(t, newQueue(t, target{adapter: "kafka", variant: "transactional"}, options))
 	for i := range 2 {
-		background(t, kafkaConsumer(t, p.queue, kafka.Config{TransactionalID: fmt.Sprint(p.name, "-", i)}, p.handle).Run)
+		runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{TransactionalID: fmt.Sprint(p.name, "-", i)}, p.handle).Run)
 	}
 	var sequences [][]string
 	send := func() {
 		for _, s := range scenes {
-			s.send(3)
+			s.sendRounds(3)
 			s.sendBad(consumer.ReasonNoID, event{}, nil)
 		}
 		key := fmt.Sprint(len(sequences), "-")
 		sequences = append(sequences, numberedIDs(key, 300))
-		p.publish(t, keyed(key, sequences[len(sequences)-1]...)...)
+		p.publish(t, messagesWithKey(key, sequences[len(sequences)-1]...)...)
 	}
 	drain := func() {
 		for _, s := range scenes {
-			s.drain()
+			s.awaitSettled()
 			s.await("a lag of 0", func() bool { return s.backlog() == 0 })
 		}
 		poll.Eventually(t, "the pipeline", func() bool { return p.backlog() == 0 })
@@ -62,15 +62,16 @@ func TestKafkaLeaderFailover(t *testing.T) {
 		awaitInSync(t, address, len(nodes))
 	}
 	for _, s := range scenes {
-		s.verify()
+		s.verifyExactlyOnce()
 	}
-	p.want(sequences...)
+	p.wantOutput(sequences...)
 
+	// A dead-letter topic with fewer replicas than its source gets a warning.
 	for _, g := range bothKafka {
-		s := newScene(t, g, queueOptions{noDeadLetter: true})
+		s := newScenario(t, g, queueOptions{noDeadLetter: true})
 		must(kafkaAdmin(t, address).CreateTopic(t.Context(), 1, 1, nil, s.dead.Name))(t)
 		awaitTopics(t, address, s.dead.Name)
-		w := s.start("")
+		w := s.startWorker("")
 		s.await("the warning", func() bool { return strings.Contains(w.Output(), consumer.WarnFewerReplicas) })
 	}
 }

@@ -19,10 +19,10 @@ import (
 // Each batch spans several blocks of its codec.
 func TestKafkaReadsEveryCodecOfTheJavaProducer(t *testing.T) {
 	t.Parallel()
-	var scenes []*scene
+	var scenes []*scenario
 	var input strings.Builder
 	for _, clients := range []string{"go", "", "newest"} {
-		s := newScene(t, target{adapter: "kafka", typescript: clients != "go"}, queueOptions{})
+		s := newScenario(t, target{adapter: "kafka", typescript: clients != "go"}, queueOptions{})
 		s.clients, scenes = clients, append(scenes, s)
 		for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 			for i := range 4 {
@@ -42,19 +42,19 @@ func TestKafkaReadsEveryCodecOfTheJavaProducer(t *testing.T) {
 		codecs[r.Attrs.CompressionType()] = true
 	}
 	if len(codecs) != 5 {
-		t.Fatalf("the topic has the codecs %v", codecs)
+		t.Fatalf("the topic has the codecs %v, want all 5", codecs)
 	}
 	for _, s := range scenes {
-		s.start("")
+		s.startWorker("")
 	}
 	for _, s := range scenes {
-		s.verifyUnordered()
+		s.verifyExactlyOnceUnordered()
 	}
 }
 
-// Azure Event Hubs cannot run locally. This fake broker gives its answer to a compressed batch.
-func TestKafkaBrokerWithoutCompression(t *testing.T) {
-	each(t, bothKafka, func(t *testing.T, g target) {
+// Azure Event Hubs cannot run locally. This fake broker rejects a compressed batch as Event Hubs does.
+func TestKafkaDeadLettersOnABrokerThatRejectsCompression(t *testing.T) {
+	forEachTarget(t, bothKafka, func(t *testing.T, g target) {
 		cluster := must(kfake.NewCluster(kfake.NumBrokers(1), kfake.GroupMinSessionTimeout(ackTimeout)))(t)
 		t.Cleanup(cluster.Close)
 		cluster.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -62,12 +62,12 @@ func TestKafkaBrokerWithoutCompression(t *testing.T) {
 			resp, rejected := rejectCompressed(req.(*kmsg.ProduceRequest))
 			return resp, nil, rejected
 		})
-		s := newScene(t, g, queueOptions{server: func() (*server, error) { return &server{url: cluster.ListenAddrs()[0]}, nil }})
+		s := newScenario(t, g, queueOptions{server: func() (*server, error) { return &server{url: cluster.ListenAddrs()[0]}, nil }})
 		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL, kgo.ProducerBatchCompression(kgo.NoCompression())))
-		s.sendOnce(3, 0)
+		s.sendDistinct(3, 0)
 		s.sendBad(consumer.ReasonNoID, event{Padding: strings.Repeat("x", 1000)}, nil)
-		s.start("")
-		s.verifyUnordered()
+		s.startWorker("")
+		s.verifyExactlyOnceUnordered()
 	})
 }
 
@@ -76,14 +76,14 @@ func rejectCompressed(req *kmsg.ProduceRequest) (_ kmsg.Response, rejected bool)
 	resp := kmsg.NewPtrProduceResponse()
 	resp.Version = req.Version
 	for _, topic := range req.Topics {
-		answer := kmsg.ProduceResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
+		topicResponse := kmsg.ProduceResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
 		for _, p := range topic.Partitions {
 			rejected = rejected || p.Records[codecByte]&codecBits != 0
 			partition := kmsg.NewProduceResponseTopicPartition()
 			partition.Partition, partition.ErrorCode = p.Partition, kerr.UnsupportedForMessageFormat.Code
-			answer.Partitions = append(answer.Partitions, partition)
+			topicResponse.Partitions = append(topicResponse.Partitions, partition)
 		}
-		resp.Topics = append(resp.Topics, answer)
+		resp.Topics = append(resp.Topics, topicResponse)
 	}
 	return resp, rejected
 }

@@ -22,7 +22,7 @@ type defaultWorker struct {
 }
 
 func (w *defaultWorker) start() {
-	background(w.t, must(consumer.New(consumer.Config{
+	runInBackground(w.t, must(consumer.New(consumer.Config{
 		Name: w.name, Broker: kafka.New(kafka.Config{Topic: w.name, Group: w.Group}, kgo.SeedBrokers(w.URL)), ID: consumer.JSONField("/id"),
 		Handler: consumer.Service(newClient(w.t), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
 			w.handled.Add(1)

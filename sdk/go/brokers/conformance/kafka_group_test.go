@@ -12,7 +12,7 @@ import (
 )
 
 // awaitBalance waits until each member owns a partition and each partition has an owner.
-func (s *scene) awaitBalance(members, partitions int) {
+func (s *scenario) awaitBalance(members, partitions int) {
 	s.t.Helper()
 	admin := kafkaAdmin(s.t, s.URL)
 	s.await("a balanced group", func() bool {
@@ -37,25 +37,25 @@ func (s *scene) awaitBalance(members, partitions int) {
 
 // The first member leads the group, so each SDK assigns the other's partitions, and a topic that it does not read.
 func TestKafkaGroupSpansTopicsAndSDKs(t *testing.T) {
-	each(t, bothKafka, func(t *testing.T, leader target) {
+	forEachTarget(t, bothKafka, func(t *testing.T, leader target) {
 		options := queueOptions{group: uniqueName(), ackTimeout: 10 * time.Second}
-		a, b := newScene(t, leader, options), newScene(t, leader, options)
-		first := a.start("")
+		a, b := newScenario(t, leader, options), newScenario(t, leader, options)
+		first := a.startWorker("")
 		a.awaitBalance(1, 3)
 		for i, typescript := range []bool{false, true} {
 			b.typescript = typescript
-			b.start("")
-			b.send(2)
+			b.startWorker("")
+			b.sendRounds(2)
 			b.awaitBalance(2+i, 6)
 		}
 		a.typescript = !leader.typescript
-		a.start("")
-		a.send(2)
+		a.startWorker("")
+		a.sendRounds(2)
 		a.awaitBalance(4, 6)
-		a.stop(first)
-		for _, s := range []*scene{a, b} {
-			s.send(2)
-			s.verify()
+		a.stopWorker(first)
+		for _, s := range []*scenario{a, b} {
+			s.sendRounds(2)
+			s.verifyExactlyOnce()
 			s.await("a lag of 0", func() bool { return s.backlog() == 0 })
 		}
 	})
@@ -64,24 +64,25 @@ func TestKafkaGroupSpansTopicsAndSDKs(t *testing.T) {
 // Earlier TypeScript workers offer only this assignor.
 func TestKafkaTypeScriptJoinsARoundRobinGroup(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{"kafka", "", true}, queueOptions{})
+	s := newScenario(t, target{"kafka", "", true}, queueOptions{})
 	earlier := kafkaClient(t, s.URL, append(kafkaOptions(s.URL, time.Minute),
 		kgo.ConsumerGroup(s.Group), kgo.ConsumeTopics(s.name), kgo.Balancers(kgo.RoundRobinBalancer()))...)
-	s.start("")
+	s.startWorker("")
 	s.awaitBalance(2, 3)
 	earlier.LeaveGroup()
-	s.send(1)
-	s.verify()
+	s.sendRounds(1)
+	s.verifyExactlyOnce()
 }
 
-// Deleting the group stands in for the expiry of its offsets.
-func TestKafkaReplayOutlivesItsGroup(t *testing.T) {
-	each(t, bothKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
+// Deleting the group stands in for the expiry of its offsets. A running worker backs those
+// offsets up in another group, so old dead letters are not replayed again.
+func TestKafkaReplayPositionSurvivesTheLossOfItsGroup(t *testing.T) {
+	forEachTarget(t, bothKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: 10 * time.Second})
 		s.topic = s.dead.Name
-		s.send(1)
+		s.sendRounds(1)
 		fetch(t, s.dead, len(s.messages))
-		s.start("")
+		s.startWorker("")
 		admin := kafkaAdmin(t, s.URL)
 		s.await("the backup", func() bool {
 			offsets, _ := admin.FetchOffsets(t.Context(), s.Group+".parked") // none before the group exists
@@ -92,7 +93,7 @@ func TestKafkaReplayOutlivesItsGroup(t *testing.T) {
 		s.publish(t, m)
 		s.replay(consumer.ReplayOptions{})
 		if got := s.ledger("delivered", ""); !slices.Equal(got, []string{m.ID}) {
-			t.Errorf("replayed %v", got)
+			t.Errorf("replayed %v, want only the new message", got)
 		}
 	})
 }

@@ -34,37 +34,37 @@ func segmentSizes(t *testing.T, dir string, topics ...string) map[string]int64 {
 
 // A broker loses the writes that it had not flushed, and producers then fill the same offsets. Each SDK has
 // a worker that reconnects, one that was frozen, one that starts afterwards, and a replay.
-func TestKafkaLosesItsTail(t *testing.T) {
+func TestKafkaRecordsAtReusedOffsetsRunAfterALogTruncation(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	node := must(formatKafka(dir, "", freePort()))(t)[0]
 	t.Cleanup(node.kill)
 	check(t, node.start())
-	var scenes, replays []*scene
+	var scenes, replays []*scenario
 	var topics []string
 	for _, g := range bothKafka {
 		for role := range 4 {
-			s := newScene(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: 10 * time.Second})
+			s := newScenario(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: 10 * time.Second})
 			if role == 3 {
 				s.topic, replays = s.dead.Name, append(replays, s)
 			} else {
 				s.idSource, scenes = "position", append(scenes, s)
-				s.start("")
+				s.startWorker("")
 			}
-			s.sendOnce(9, 0)
+			s.sendDistinct(9, 0)
 			topics = append(topics, s.topic)
 		}
 	}
 	kept := segmentSizes(t, dir, topics...)
 	for i, s := range scenes {
-		s.sendOnce(15, 0)
+		s.sendDistinct(15, 0)
 		s.await("a lag of 0", func() bool { return s.backlog() == 0 })
 		if i%3 == 2 {
-			s.stop(s.lastWorker())
+			s.stopWorker(s.lastWorker())
 		}
 	}
 	for _, s := range replays {
-		s.sendOnce(15, 0)
+		s.sendDistinct(15, 0)
 		s.wantReplay(consumer.ReplayOptions{}, "replayed=24,")
 	}
 	signalFrozen := func(signal syscall.Signal) {
@@ -82,32 +82,32 @@ func TestKafkaLosesItsTail(t *testing.T) {
 	awaitTopics(t, node.url, topics...)
 	for _, s := range append(replays, scenes...) {
 		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL))
-		s.sendOnce(30, 0)
+		s.sendDistinct(30, 0)
 	}
 	signalFrozen(syscall.SIGCONT)
 	for i, s := range scenes {
 		if i%3 == 2 {
-			s.start("")
+			s.startWorker("")
 		}
 	}
 	for _, s := range replays {
 		s.wantReplay(consumer.ReplayOptions{}, "replayed=30,")
 	}
 	for _, s := range scenes {
-		s.verifyUnordered()
+		s.verifyExactlyOnceUnordered()
 		s.await("a lag of 0", func() bool { return s.backlog() == 0 })
 		if n := strings.Count(strings.Join(s.ledger("delivered", ""), " ")+" ", "m0 "); n != 1 {
-			t.Errorf("%s: a record from before the loss was delivered %d times", s.target, n)
+			t.Errorf("%s: a record from before the loss was delivered %d times, want 1", s.target, n)
 		}
 		s.wantLogLine("has lost records")
 	}
 }
 
 // Nothing shows where these logs diverge, so the workers must read them from the start.
-func TestKafkaOffsetOfAnotherLog(t *testing.T) {
-	each(t, bothKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		s.sendOnce(30, 0)
+func TestKafkaOffsetFromAnotherLogRestartsThePartition(t *testing.T) {
+	forEachTarget(t, bothKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		s.sendDistinct(30, 0)
 		admin := kafkaAdmin(t, s.URL)
 		cluster := must(admin.BrokerMetadata(t.Context()))(t).Cluster
 		var offsets kadm.Offsets
@@ -115,20 +115,21 @@ func TestKafkaOffsetOfAnotherLog(t *testing.T) {
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 1, At: 500, LeaderEpoch: -1})
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 2, At: 2, LeaderEpoch: 0, Metadata: "warifu-log:" + cluster + "/" + strings.Repeat("1", 32)})
 		check(t, admin.CommitAllOffsets(t.Context(), s.Group, offsets))
-		s.start("")
-		s.verifyUnordered()
+		s.startWorker("")
+		s.verifyExactlyOnceUnordered()
 		s.await("the new offsets", func() bool { return s.backlog() == 0 })
 		s.wantLogLine("has lost records")
 	})
 }
 
-// The source record never comes back, so the output has no second chance.
-func TestKafkaOutputOutlivesItsSourceTopic(t *testing.T) {
-	each(t, goKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+// A handler's output is the record that it produces to another topic. The source record never
+// comes back, so a dropped output would be lost.
+func TestKafkaOutputIsProducedAfterItsSourceTopicIsDeleted(t *testing.T) {
+	forEachTarget(t, goKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		p, deleted := newPipeline(t, s.queue), make(chan struct{})
 		var running atomic.Int32
-		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+		runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			if strings.HasPrefix(string(m.Body), "slow") {
 				running.Add(1)
 				<-deleted
@@ -136,28 +137,28 @@ func TestKafkaOutputOutlivesItsSourceTopic(t *testing.T) {
 			}
 			return p.handle(ctx, m, g)
 		}).Run)
-		p.publish(t, keyed("", "first")...)
-		p.want([]string{"first"})
-		p.publish(t, keyed("", "slow", "slower")...)
+		p.publish(t, messagesWithKey("", "first")...)
+		p.wantOutput([]string{"first"})
+		p.publish(t, messagesWithKey("", "slow", "slower")...)
 		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 2 })
-		create := s.remove(s.name)
+		create := s.deleteQueue(s.name)
 		close(deleted)
 		create()
-		p.publish(t, keyed("", "new")...)
-		p.want([]string{"first"}, []string{"slow"}, []string{"slower"}, []string{"new"})
+		p.publish(t, messagesWithKey("", "new")...)
+		p.wantOutput([]string{"first"}, []string{"slow"}, []string{"slower"}, []string{"new"})
 	})
 }
 
 // The worker has given the record up, and reads the new topic, by the time that a handler returns. The last
 // handler returns after the stopping worker has closed its sessions.
-func TestKafkaOutputOfAHandlerThatOutlastsItsSourceTopic(t *testing.T) {
-	each(t, goKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestKafkaOutputOfALateHandlerIsProducedAfterTopicDeletion(t *testing.T) {
+	forEachTarget(t, goKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		p := newPipeline(t, s.queue)
 		var running atomic.Int32
 		release, finish := context.WithCancel(t.Context())
 		stopping, beginStop := context.WithCancel(t.Context())
-		stop := background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+		stop := runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			if running.Add(1); string(m.Body) != "new" {
 				<-release.Done()
 			}
@@ -167,27 +168,27 @@ func TestKafkaOutputOfAHandlerThatOutlastsItsSourceTopic(t *testing.T) {
 			}
 			return p.handle(ctx, m, g)
 		}).Run)
-		p.publish(t, keyed("", "slow", "large", "last")...)
+		p.publish(t, messagesWithKey("", "slow", "large", "last")...)
 		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 3 })
-		s.remove(s.name)()
-		p.publish(t, keyed("", "new")...)
-		p.want([]string{"new"})
+		s.deleteQueue(s.name)()
+		p.publish(t, messagesWithKey("", "new")...)
+		p.wantOutput([]string{"new"})
 		finish()
 		p.wantDeadLetter("large", kafka.ReasonOutputRejected)
-		p.want([]string{"new", "slow"})
+		p.wantOutput([]string{"new", "slow"})
 		beginStop()
 		stop()
-		p.want([]string{"new", "slow", "last"})
+		p.wantOutput([]string{"new", "slow", "last"})
 	})
 }
 
 // The record's next owner produces its output, unless the record has been purged.
-func TestKafkaOutputOfAClosedSession(t *testing.T) {
-	each(t, goKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		p, ctx := newPipeline(t, s.queue), deadline(t)
+func TestKafkaClosedSessionProducesOutputOnlyOfPurgedRecords(t *testing.T) {
+	forEachTarget(t, goKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		p, ctx := newPipeline(t, s.queue), timeoutContext(t)
 		broker := kafka.New(kafka.Config{Topic: p.name, Group: p.Group, TransactionalID: map[string]string{"transactional": p.name}[g.variant]}, kafkaOptions(p.URL, 10*time.Second)...)
-		p.publish(t, keyed("", "waiting", "late", "revoked", "kept")...)
+		p.publish(t, messagesWithKey("", "waiting", "late", "revoked", "kept")...)
 		session := must(broker.Connect(ctx, consumer.Subscription{}))(t)
 		var deliveries []consumer.Delivery
 		var results []*warifu.Stored
@@ -197,7 +198,7 @@ func TestKafkaOutputOfAClosedSession(t *testing.T) {
 				deliveries, results = append(deliveries, d), append(results, &warifu.Stored{ContentType: done.ContentType, Body: done.Body, Metadata: done.Metadata})
 			}))
 		}
-		s.remove(p.out)
+		s.deleteQueue(p.out)
 		check(t, errors.Join(deliveries[0].Receipt.Ack(ctx, results[0]), session.Close(ctx), deliveries[1].Receipt.Ack(ctx, results[1])))
 		for i := 2; i < 4; i++ {
 			deliveries[i].Receipt.(consumer.RevokedReceipt).AckRevoked(ctx, results[i])
@@ -208,18 +209,18 @@ func TestKafkaOutputOfAClosedSession(t *testing.T) {
 		check(t, must(broker.Connect(ctx, consumer.Subscription{Parked: true}))(t).Close(ctx)) // it adopts the output, and cannot produce it
 		createTopics(t, p.URL, 1, nil, p.out)
 		check(t, broker.(consumer.Flusher).Flush(ctx))
-		p.want([]string{"waiting", "late", "revoked"})
+		p.wantOutput([]string{"waiting", "late", "revoked"})
 	})
 }
 
 func TestKafkaResendAtTheSameOffsetHasNoOutput(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, goKafka[1], queueOptions{})
+	s := newScenario(t, goKafka[1], queueOptions{})
 	p := newPipeline(t, s.queue)
-	background(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
-	p.publish(t, keyed("k", "a")...)
-	p.want([]string{"a"})
-	s.remove(s.name)()
-	p.publish(t, keyed("k", "a", "b")...)
-	p.want([]string{"a", "b"})
+	runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
+	p.publish(t, messagesWithKey("k", "a")...)
+	p.wantOutput([]string{"a"})
+	s.deleteQueue(s.name)()
+	p.publish(t, messagesWithKey("k", "a", "b")...)
+	p.wantOutput([]string{"a", "b"})
 }

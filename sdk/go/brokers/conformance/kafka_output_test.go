@@ -73,8 +73,8 @@ func (p *pipeline) read(topic string, n int) (got []string) {
 	return got
 }
 
-// want checks that the output consists of these sequences, each in its order.
-func (p *pipeline) want(sequences ...[]string) {
+// wantOutput checks that the output consists of these sequences, each in its order.
+func (p *pipeline) wantOutput(sequences ...[]string) {
 	p.t.Helper()
 	n := len(slices.Concat(sequences...))
 	got := p.read(p.out, n)
@@ -90,7 +90,7 @@ func (p *pipeline) wantDeadLetter(id string, reason consumer.Reason) {
 	p.read(p.dead.Name, 1)
 	dead := readCommitted(p.t, p.URL, p.dead.Name)
 	if h := fmt.Sprintf("%s", dead[0].Headers); len(dead) != 1 || !strings.Contains(h, string(reason)) || !strings.Contains(h, "id="+id+"&") {
-		p.t.Fatalf("%d dead letters; the first has %s", len(dead), h)
+		p.t.Fatalf("%d dead letters, the first with %s; want one for %s with reason %s", len(dead), h, id, reason)
 	}
 }
 
@@ -127,58 +127,59 @@ func TestKafkaAbortedTransactionKeepsOutput(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := newPipeline(t, newQueue(t, target{adapter: "kafka", variant: "transactional"}, queueOptions{}))
-			p.publish(t, keyed("k", "a", "b", "a", "unstorable", "c")...)
+			p.publish(t, messagesWithKey("k", "a", "b", "a", "unstorable", "c")...)
 			c := kafkaConsumer(t, p.queue, kafka.Config{}, p.handle, kgo.WithHooks(afterProduce(sync.OnceFunc(func() {
 				if err := interrupt(p); err != nil {
 					t.Error(err)
 				}
 			}))))
-			background(t, c.Run)
-			p.want([]string{"a", "b", "c"})
+			runInBackground(t, c.Run)
+			p.wantOutput([]string{"a", "b", "c"})
 			p.wantDeadLetter("unstorable", kafka.ReasonOutputLost)
 			if p.runs.Load() != 4 || c.Stats().Reconnects == 0 {
-				t.Errorf("%d runs; %+v", p.runs.Load(), c.Stats())
+				t.Errorf("%d runs with stats %+v, want 4 runs and a reconnect", p.runs.Load(), c.Stats())
 			}
 		})
 	}
 }
 
-func TestKafkaOutputOvertakesAFailingKeyOnce(t *testing.T) {
-	each(t, goKafka, func(t *testing.T, g target) {
+// A healthy key's output is committed while an earlier key keeps failing. A restart must not repeat it.
+func TestKafkaOutputPassesAFailingKeyAndIsNotRepeated(t *testing.T) {
+	forEachTarget(t, goKafka, func(t *testing.T, g target) {
 		p := newPipeline(t, newQueue(t, g, queueOptions{}))
 		stuck, healthy := numberedIDs("s", 50), numberedIDs("h", 100)
-		p.publish(t, keyed("stuck", stuck...)...)
+		p.publish(t, messagesWithKey("stuck", stuck...)...)
 		// Tombstones are a cheap way to put a long distance between the keys.
 		tombstones := make([]*kgo.Record, 10_000)
 		for i := range tombstones {
 			tombstones[i] = &kgo.Record{Topic: p.name}
 		}
 		check(t, kafkaClient(t, p.URL, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), tombstones...).FirstErr())
-		p.publish(t, append(keyed("healthy", healthy...), outbox.Message{Event: outbox.Event{ID: "empty body"}})...)
-		stop := background(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
+		p.publish(t, append(messagesWithKey("healthy", healthy...), outbox.Message{Event: outbox.Event{ID: "empty body"}})...)
+		stop := runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{}, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			if m.Key == "stuck" {
 				return warifu.Completion{}, warifu.Retryable(errors.New("not yet"))
 			}
 			return p.handle(ctx, m, g)
 		}).Run)
-		p.want(healthy, []string{""})
+		p.wantOutput(healthy, []string{""})
 		stop()
-		background(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
+		runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{}, p.handle).Run)
 		poll.Eventually(t, "a lag of 0", func() bool { return p.backlog() == 0 })
-		p.want(healthy, stuck, []string{""})
+		p.wantOutput(healthy, stuck, []string{""})
 	})
 }
 
 func TestKafkaRejectedOutputDelaysOnlyItsKey(t *testing.T) {
-	each(t, goKafka, func(t *testing.T, g target) {
+	forEachTarget(t, goKafka, func(t *testing.T, g target) {
 		p := newPipeline(t, newQueue(t, g, queueOptions{}))
 		createTopics(t, p.URL, 1, nil, p.name+"-forbidden")
 		allow := denyKafka(t, p.URL, kadm.NewACLs().Topics(p.name+"-forbidden"), kadm.OpWrite)
 		healthy := numberedIDs("h", 200) // together they exceed the topic's limit for a batch
-		p.publish(t, slices.Concat(keyed("a", "forbidden", "follower"), keyed("b", "missing"), keyed("c", slices.Insert(slices.Clone(healthy), 50, "large")...))...)
+		p.publish(t, slices.Concat(messagesWithKey("a", "forbidden", "follower"), messagesWithKey("b", "missing"), messagesWithKey("c", slices.Insert(slices.Clone(healthy), 50, "large")...))...)
 		c := kafkaConsumer(t, p.queue, kafka.Config{}, p.handle)
-		background(t, c.Run)
-		p.want(healthy)
+		runInBackground(t, c.Run)
+		p.wantOutput(healthy)
 		p.wantDeadLetter("large", kafka.ReasonOutputRejected)
 
 		must(kafkaAdmin(t, p.URL).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("50000")}}, p.out))(t)
@@ -187,14 +188,14 @@ func TestKafkaRejectedOutputDelaysOnlyItsKey(t *testing.T) {
 		p.read(p.name+"-missing", 1)
 		p.read(p.name+"-forbidden", 1)
 		for _, want := range []int{1, 0} {
-			if result := must(c.Replay(deadline(t), consumer.ReplayOptions{}))(t); result.Replayed != want {
+			if result := must(c.Replay(timeoutContext(t), consumer.ReplayOptions{}))(t); result.Replayed != want {
 				t.Errorf("replay: %+v, want %d replayed", result, want)
 			}
 		}
 		poll.Eventually(t, "a lag of 0", func() bool { return p.backlog() == 0 })
-		p.want(healthy, []string{"follower"}, []string{"large"})
+		p.wantOutput(healthy, []string{"follower"}, []string{"large"})
 		if runs := int(p.runs.Load()); runs != len(healthy)+4 {
-			t.Errorf("%d runs", runs)
+			t.Errorf("%d handler runs, want %d: one per event", runs, len(healthy)+4)
 		}
 	})
 }
@@ -204,8 +205,8 @@ func TestKafkaTransactionalCopyReplacesItsOriginal(t *testing.T) {
 	t.Parallel()
 	p := newPipeline(t, newQueue(t, target{adapter: "kafka"}, queueOptions{ackTimeout: time.Minute}))
 	p.TransactionalID = p.name
-	p.publish(t, keyed("", "hung", "parked", "last")...)
-	ctx := deadline(t)
+	p.publish(t, messagesWithKey("", "hung", "parked", "last")...)
+	ctx := timeoutContext(t)
 	session := must(p.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: 3}))(t)
 	var held []consumer.Delivery
 	for len(held) < 3 {
@@ -219,6 +220,6 @@ func TestKafkaTransactionalCopyReplacesItsOriginal(t *testing.T) {
 	check(t, session.Close(ctx))
 	again, copies := fetch(t, p.source, 2), p.read(p.name+"."+p.Group+".parked", 1)
 	if string(again[0].Body) != "hung" || string(again[1].Body) != "last" || len(copies) != 1 {
-		t.Errorf("redelivered %s and %s; %d copies", again[0].Body, again[1].Body, len(copies))
+		t.Errorf("redelivered %s and %s with %d parked copies, want hung and last with 1", again[0].Body, again[1].Body, len(copies))
 	}
 }

@@ -43,7 +43,7 @@ func createKafka(t testing.TB, q *queue) {
 		createTopics(t, q.URL, queuePartitions, configs, topics...)
 	}
 	q.publisher = kafka.NewPublisher(client)
-	q.backlog = retry(t, func() (lag int, err error) {
+	q.backlog = withRetries(t, func() (lag int, err error) {
 		ends, err := admin.ListEndOffsets(t.Context(), q.name)
 		if err != nil {
 			return 0, err
@@ -77,7 +77,7 @@ func readCommitted(t testing.TB, address, topic string) (records []*kgo.Record) 
 		}
 	})
 	for len(ends) > 0 {
-		fetches := client.PollFetches(deadline(t))
+		fetches := client.PollFetches(timeoutContext(t))
 		check(t, fetches.Err())
 		for r := range fetches.RecordsAll() {
 			if !r.Attrs.IsControl() {

@@ -45,7 +45,7 @@ num.io.threads=4
 // has no users, or an unsigned OAuth token with the scope "publish".
 var kafkaSASLPort = sync.OnceValue(freePort)
 
-var kafkaServer = shared("kafka", func(dir, port string) (*server, error) {
+var kafkaServer = sharedServer("kafka", func(dir, port string) (*server, error) {
 	nodes, err := formatKafka(dir, ",SASL_PLAINTEXT://127.0.0.1:"+kafkaSASLPort(), port)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ min.insync.replicas=%[8]d
 		if err := run(command(nil, format...)); err != nil {
 			return nil, err
 		}
-		node := program("", port, nil, slices.Concat(jvm, []string{"kafka.Kafka", file})...)
+		node := newServerProcess("", port, nil, slices.Concat(jvm, []string{"kafka.Kafka", file})...)
 		node.url = "127.0.0.1:" + port
 		nodes = append(nodes, node)
 	}

@@ -37,8 +37,8 @@ func newClient(t testing.TB) *warifu.Client {
 	return client
 }
 
-// background runs a consumer in this process until the returned function is called.
-func background(t testing.TB, run func(context.Context) error) (stop func()) {
+// runInBackground runs a consumer in this process until the returned function is called.
+func runInBackground(t testing.TB, run func(context.Context) error) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -73,7 +73,8 @@ var (
 	allKafka  = append([]target{{"kafka", "", true}}, goKafka...)
 )
 
-func keyed(key string, ids ...string) (messages []outbox.Message) {
+// messagesWithKey returns one message per ID. Each has the order key, and its ID as its body.
+func messagesWithKey(key string, ids ...string) (messages []outbox.Message) {
 	for _, id := range ids {
 		messages = append(messages, outbox.Message{Event: outbox.Event{ID: id, Key: key, Body: []byte(id)}})
 	}
@@ -87,7 +88,7 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 		client := must(kgo.NewClient(kgo.SeedBrokers(q.URL), kgo.RecordPartitioner(kgo.ManualPartitioner())))(t)
 		t.Cleanup(client.Close)
 		q.publisher = kafka.NewPublisher(client)
-		q.publish(t, keyed("", "first", "stuck", "third")...)
+		q.publish(t, messagesWithKey("", "first", "stuck", "third")...)
 		release := make(chan struct{})
 		var thirdRan atomic.Bool
 		c := kafkaConsumer(t, q, kafka.Config{OrderByPartition: byPartition},
@@ -103,11 +104,11 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 				}
 				return warifu.Completion{}, nil
 			})
-		background(t, c.Run)
+		runInBackground(t, c.Run)
 		poll.Eventually(t, "the first commit", func() bool { return q.backlog() < 3 && (byPartition || thirdRan.Load()) })
 		time.Sleep(time.Second) // several commit intervals, in which nothing may change
 		if lag := q.backlog(); lag != 2 || thirdRan.Load() == byPartition {
-			t.Errorf("OrderByPartition %t: lag %d, third ran %t", byPartition, lag, thirdRan.Load())
+			t.Errorf("OrderByPartition %t: lag %d, third ran %t; want lag 2, and third to run only without OrderByPartition", byPartition, lag, thirdRan.Load())
 		}
 		close(release)
 		poll.Eventually(t, "the last commit", func() bool { return q.backlog() == 0 })
@@ -115,16 +116,16 @@ func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 }
 
 func TestKafkaReadsNewPartitions(t *testing.T) {
-	each(t, bothKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		s.start("")
-		s.send(1)
-		s.drain()
+	forEachTarget(t, bothKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 		const partitions = 8
 		growTopic(t, s.URL, s.name, partitions)
 		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL)) // has no cached metadata
-		s.send(1)
-		s.verify()
+		s.sendRounds(1)
+		s.verifyExactlyOnce()
 		if !slices.ContainsFunc(readCommitted(t, s.URL, s.name), func(r *kgo.Record) bool { return r.Partition >= queuePartitions }) {
 			t.Error("no message went to a new partition")
 		}
@@ -132,15 +133,15 @@ func TestKafkaReadsNewPartitions(t *testing.T) {
 }
 
 // Aborted records and transaction markers leave gaps between the offsets. Autoscalers read the lag.
-func TestKafkaReadsCommitted(t *testing.T) {
-	each(t, allKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestKafkaSkipsAbortedRecordsAndReachesZeroLag(t *testing.T) {
+	forEachTarget(t, allKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		client := kafkaClient(t, s.URL, kgo.TransactionalID(s.name))
 		s.publisher = kafka.NewPublisher(client)
 		transact := func(commit kgo.TransactionEndTry) {
 			check(t, client.BeginTransaction())
 			if commit {
-				s.send(1)
+				s.sendRounds(1)
 			} else {
 				s.publish(t, outbox.Message{Event: outbox.Event{ID: "aborted", Key: "0", Body: fmt.Appendf(nil, `{"id":"%s-aborted"}`, s.name)}})
 			}
@@ -150,7 +151,7 @@ func TestKafkaReadsCommitted(t *testing.T) {
 			transact(round%2 == 1)
 		}
 		abortEmptyTransaction(t, s.queue)
-		w, admin := s.start(""), kafkaAdmin(t, s.URL)
+		w, admin := s.startWorker(""), kafkaAdmin(t, s.URL)
 		for _, commit := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
 			transact(commit)
 			s.await("the markers", func() bool {
@@ -158,7 +159,7 @@ func TestKafkaReadsCommitted(t *testing.T) {
 			})
 			s.await("a lag of 0", func() bool { return w.Exited() || s.backlog() == 0 })
 		}
-		s.verify()
+		s.verifyExactlyOnce()
 	})
 }
 
@@ -179,13 +180,13 @@ func abortEmptyTransaction(t *testing.T, q *queue) {
 
 // The record is above the clients' default limits, and fits its topic only with gzip.
 func TestKafkaCopiesACompressedRecord(t *testing.T) {
-	each(t, allKafka, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{sizeLimit: 20_000})
-		s.send(1)
+	forEachTarget(t, allKafka, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{sizeLimit: 20_000})
+		s.sendRounds(1)
 		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL, kgo.ProducerBatchMaxBytes(4<<20), kgo.ProducerBatchCompression(kgo.GzipCompression())))
 		s.sendBad(consumer.ReasonNoID, event{}, map[string]string{"padding": strings.Repeat("x", 2<<20)})
-		w := s.start("")
-		s.verify()
+		w := s.startWorker("")
+		s.verifyExactlyOnce()
 		if !strings.Contains(w.Output(), consumer.WarnDeadLettersExpire) {
 			t.Error("no warning about the default retention")
 		}
@@ -193,8 +194,8 @@ func TestKafkaCopiesACompressedRecord(t *testing.T) {
 }
 
 func TestKafkaNamesAMissingPermission(t *testing.T) {
-	each(t, []target{{"kafka", "transactional", false}, {"kafka", "", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, []target{{"kafka", "transactional", false}, {"kafka", "", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		deny := func(op kadm.ACLOperation, kind func(*kadm.ACLBuilder, ...string) *kadm.ACLBuilder, name string) {
 			defer denyKafka(t, s.URL, kind(kadm.NewACLs(), name), op)()
 			s.wantConfigError()
@@ -211,7 +212,7 @@ func TestKafkaNamesAMissingPermission(t *testing.T) {
 	})
 }
 
-func TestKafkaWrongPassword(t *testing.T) {
+func TestKafkaWrongPasswordIsAConfigError(t *testing.T) {
 	t.Parallel()
 	must(kafkaServer())(t)
 	address := "127.0.0.1:" + kafkaSASLPort()
@@ -220,13 +221,13 @@ func TestKafkaWrongPassword(t *testing.T) {
 		_, err := b.Inspect(t.Context())
 		return errors.Is(err, consumer.ErrConfig)
 	})
-	node := exec.CommandContext(deadline(t), "node", "--input-type=module", "--eval", `
+	node := exec.CommandContext(timeoutContext(t), "node", "--input-type=module", "--eval", `
 		import { kafka } from "@warifu/client/kafka";
 		const sasl = { mechanism: "SCRAM-SHA-256", username: "test", password: "wrong" };
 		const broker = kafka({ clientId: "test", bootstrapBrokers: [process.argv[1]], sasl, retryDelay: 10 }, { topic: "t", group: "g" });
 		await broker.inspect().catch((error) => { if (error.name !== "ConfigError") throw error; process.exit(78); });`, address)
 	node.Dir = filepath.Join(repository, "sdk/typescript")
 	if out, err := node.CombinedOutput(); node.ProcessState.ExitCode() != exitConfig {
-		t.Errorf("TypeScript: %v\n%s", err, out)
+		t.Errorf("the TypeScript client ended with %v, want a ConfigError:\n%s", err, out)
 	}
 }

@@ -19,23 +19,24 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// A dead letter has extra headers, which the adapter must drop if the copy would be too large.
 // Redis is left out: it limits each field, so headers cannot make a copy too large.
-func TestFailingMessageNearALimit(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter != "redis" }), func(t *testing.T, g target) {
+func TestMessageAtTheSizeLimitIsStillDeadLettered(t *testing.T) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter != "redis" }), func(t *testing.T, g target) {
 		options := queueOptions{sizeLimit: 200_000, ackTimeout: 10 * time.Second}
-		s, trial := newScene(t, g, options), newQueue(t, g, options)
+		s, probeQueue := newScenario(t, g, options), newQueue(t, g, options)
 		sent := map[string]outbox.Message{}
 		for _, inHeader := range []bool{false, true} {
-			limit := sort.Search(len(noise()), func(size int) bool {
+			limit := sort.Search(len(randomBytes()), func(size int) bool {
 				m := s.padded(fmt.Sprintf("%07d", size), size+1, inHeader)
-				m.Topic = trial.topic
-				return trial.publisher.Publish(deadline(t), []outbox.Message{m})[0] != nil
+				m.Topic = probeQueue.topic
+				return probeQueue.publisher.Publish(timeoutContext(t), []outbox.Message{m})[0] != nil
 			})
-			if limit < 60_000 || limit == len(noise()) {
-				t.Fatalf("the limit is %d bytes", limit)
+			if limit < 60_000 || limit == len(randomBytes()) {
+				t.Fatalf("the measured size limit is %d bytes, want 60,000 to 600,000", limit)
 			}
-			for _, room := range []int{0, 100} {
-				m := s.padded(fmt.Sprint("large-", len(sent)), limit-room, inHeader)
+			for _, slack := range []int{0, 100} {
+				m := s.padded(fmt.Sprint("large-", len(sent)), limit-slack, inHeader)
 				sent[m.ID], s.messages = m, append(s.messages, m.ID)
 				s.publish(t, m)
 			}
@@ -43,8 +44,8 @@ func TestFailingMessageNearALimit(t *testing.T) {
 		if g.variant == "quorum" { // a redelivery has one more header
 			s.returnAll(len(sent))
 		}
-		w := s.start("")
-		s.drain()
+		w := s.startWorker("")
+		s.awaitSettled()
 		s.await("the dead letters", func() bool { return s.deadLetters() >= len(sent) })
 		for _, got := range fetch(t, s.dead, len(sent)) {
 			want := sent[got.Header(consumer.HeaderEventID)]
@@ -53,17 +54,17 @@ func TestFailingMessageNearALimit(t *testing.T) {
 			}
 			delete(sent, want.ID)
 		}
-		s.send(1)
+		s.sendRounds(1)
 		s.awaitEffects()
 		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
 		s.wantLogLine("headers were dropped")
-		s.stop(w)
+		s.stopWorker(w)
 	})
 }
 
-func TestMaxAckPendingIsLogged(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: poll.Timeout})
+func TestJetStreamWorkerLogsWhenMaxAckPendingBlocksIt(t *testing.T) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: poll.Timeout})
 		js := must(connectNATS(s.URL))(t)
 		defer js.Conn().Close()
 		setLimit := func(n int) {
@@ -71,20 +72,20 @@ func TestMaxAckPendingIsLogged(t *testing.T) {
 		}
 		setLimit(1)
 		s.sendFaulty(1, consumer.ReasonHandlerFailed, event{Fault: "hang"})
-		s.send(1)
-		s.start("")
+		s.sendRounds(1)
+		s.startWorker("")
 		s.wantLogLine("MaxAckPending")
 		setLimit(-1)
 		s.awaitEffects()
 		if got := s.ledger("delivered", ""); len(got) != len(s.messages) {
-			t.Errorf("the report caused a redelivery: %v", got)
+			t.Errorf("deliveries = %v, want one per message", got)
 		}
 	})
 }
 
 // returnAll fetches n messages and closes the session without acknowledging them.
-func (s *scene) returnAll(n int) {
-	ctx := deadline(s.t)
+func (s *scenario) returnAll(n int) {
+	ctx := timeoutContext(s.t)
 	session := must(s.broker(s.t).Connect(ctx, consumer.Subscription{MaxInFlight: n}))(s.t)
 	for n > 0 {
 		check(s.t, session.Fetch(ctx, n, func(consumer.Delivery) { n-- }))
@@ -92,17 +93,17 @@ func (s *scene) returnAll(n int) {
 	check(s.t, session.Close(ctx))
 }
 
-var noise = sync.OnceValue(func() []byte {
+var randomBytes = sync.OnceValue(func() []byte {
 	random := make([]byte, 600_000)
 	_, _ = rand.Read(random)
 	return random
 })
 
 // padded returns a failing message with size bytes of padding.
-func (s *scene) padded(id string, size int, inHeader bool) outbox.Message {
-	m, e := outbox.Message{Event: outbox.Event{ID: id}}, event{ID: s.name + id, Fault: "bug", Padding: base64.StdEncoding.EncodeToString(noise()[:size])[:size]}
+func (s *scenario) padded(id string, size int, inHeader bool) outbox.Message {
+	m, e := outbox.Message{Event: outbox.Event{ID: id}}, event{ID: s.name + id, Fault: "bug", Padding: base64.StdEncoding.EncodeToString(randomBytes()[:size])[:size]}
 	if inHeader && s.adapter == "kafka" {
-		e.Padding = string(noise()[:size]) // the adapter would compress text until the copy fits
+		e.Padding = string(randomBytes()[:size]) // the adapter would compress text until the copy fits
 	}
 	if inHeader {
 		m.Headers, e.Padding = map[string]string{"padding": e.Padding}, ""
@@ -112,12 +113,12 @@ func (s *scene) padded(id string, size int, inHeader bool) outbox.Message {
 }
 
 // The loop holds far more messages than MaxInFlight while they wait.
-func TestFetchBeyondMaxInFlight(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return !g.typescript && !g.ordered() }), func(t *testing.T, g target) {
+func TestSessionFetchesBeyondMaxInFlightInOrder(t *testing.T) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return !g.typescript && !g.ordered() }), func(t *testing.T, g target) {
 		const total, wanted = 10 * concurrency, 6 * concurrency
-		q, ctx := newQueue(t, g, queueOptions{ackTimeout: poll.Timeout}), deadline(t)
+		q, ctx := newQueue(t, g, queueOptions{ackTimeout: poll.Timeout}), timeoutContext(t)
 		for i := range total {
-			q.publish(t, keyed("", strconv.Itoa(i))...)
+			q.publish(t, messagesWithKey("", strconv.Itoa(i))...)
 		}
 		session := must(q.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: concurrency}))(t)
 		var held []consumer.Delivery
@@ -127,12 +128,12 @@ func TestFetchBeyondMaxInFlight(t *testing.T) {
 		}
 		for i, d := range held {
 			if string(d.Message.Body) != strconv.Itoa(i) || d.Count != 1 || d.Position == "" {
-				t.Errorf("delivery %d: body %s, count %d, position %q", i, d.Message.Body, d.Count, d.Position)
+				t.Errorf("delivery %d: body %s, count %d, position %q; want its index, 1 and a position", i, d.Message.Body, d.Count, d.Position)
 			}
 			check(t, d.Receipt.Ack(ctx, nil))
 		}
 		if left := q.backlog(); left < total-wanted-concurrency {
-			t.Errorf("the prefetch left %d messages", left)
+			t.Errorf("the backlog is %d, so the session prefetched more than MaxInFlight", left)
 		}
 		check(t, session.Close(ctx))
 		poll.Eventually(t, "the acknowledgements", func() bool { return q.backlog() == total-wanted })

@@ -16,15 +16,15 @@ import (
 var onePerAdapter = targetsWhere(func(g target) bool { return g.variant == "" || g.variant == "quorum" })
 
 func TestUnreachableBrokerIsLogged(t *testing.T) {
-	each(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *network) { n.down.Store(true) }) })
+	forEachTarget(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *faultProxy) { n.down.Store(true) }) })
 }
 
 func TestSilentConnectionIsReplaced(t *testing.T) {
-	each(t, onePerAdapter, func(t *testing.T, g target) {
+	forEachTarget(t, onePerAdapter, func(t *testing.T, g target) {
 		if g.adapter != "jetstream" && g.adapter != "rabbitmq" && os.Getenv("WARIFU_SOAK") == "" {
 			t.Skip("soak tier: waits for the client's own timeouts")
 		}
-		testNetworkFault(t, g, func(n *network) { n.epoch.Add(1) })
+		testNetworkFault(t, g, func(n *faultProxy) { n.epoch.Add(1) })
 	})
 }
 
@@ -32,28 +32,30 @@ func TestFrozenBrokerIsLogged(t *testing.T) {
 	if os.Getenv("WARIFU_SOAK") == "" {
 		t.Skip("soak tier: waits for the clients' timeouts")
 	}
-	each(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *network) { n.frozen.Store(true) }) })
+	forEachTarget(t, onePerAdapter, func(t *testing.T, g target) { testNetworkFault(t, g, func(n *faultProxy) { n.frozen.Store(true) }) })
 }
 
-func testNetworkFault(t *testing.T, g target, inject func(*network)) {
+// testNetworkFault injects a fault between a worker and its broker. The worker must log it or
+// keep working, and run each event once after the fault ends.
+func testNetworkFault(t *testing.T, g target, inject func(*faultProxy)) {
 	t.Helper()
-	s := newScene(t, g, queueOptions{})
+	s := newScenario(t, g, queueOptions{})
 	direct := s.URL
 	address := direct[strings.LastIndex(direct, "/")+1:]
-	n := newNetwork(t, address)
+	n := newFaultProxy(t, address)
 	s.URL = strings.Replace(direct, address, n.address, 1)
 	if g.adapter == "redis" {
 		s.URL += "?read_timeout=5s" // the client's default is that short too
 	}
-	w := s.start("")
+	w := s.startWorker("")
 	s.URL = direct
-	s.send(1)
-	s.drain()
+	s.sendRounds(1)
+	s.awaitSettled()
 	s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
 
 	before, started := len(w.Output()), time.Now()
 	inject(n)
-	s.send(1)
+	s.sendRounds(1)
 	// Some clients replace a silent connection before any call fails.
 	s.await("a log line or progress", func() bool {
 		return strings.Contains(w.Output()[before:], "retrying") || len(s.ledger("effect", "")) == len(s.events)
@@ -61,9 +63,9 @@ func testNetworkFault(t *testing.T, g target, inject func(*network)) {
 	t.Log("noticed after", time.Since(started))
 	n.down.Store(false)
 	n.frozen.Store(false)
-	s.verify()
+	s.verifyExactlyOnce()
 	t.Log("recovered after", time.Since(started))
-	s.stop(w)
+	s.stopWorker(w)
 }
 
 // basicCancel is the class and method of that AMQP frame.
@@ -71,27 +73,27 @@ var basicCancel = []byte{0, 60, 0, 30}
 
 // RabbitMQ sends no basic.cancel if it takes the queue for down and forces its deletion.
 func TestSilentlyDroppedSubscriptionIsReplaced(t *testing.T) {
-	each(t, []target{{"rabbitmq", "classic", false}, {"rabbitmq", "classic", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, []target{{"rabbitmq", "classic", false}, {"rabbitmq", "classic", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		direct := s.URL
-		n := newNetwork(t, strings.TrimPrefix(direct, "amqp://"))
+		n := newFaultProxy(t, strings.TrimPrefix(direct, "amqp://"))
 		s.URL = "amqp://" + n.address
-		s.start("")
+		s.startWorker("")
 		s.URL = direct
-		s.sendOnce(1, 0)
-		s.drain()
+		s.sendDistinct(1, 0)
+		s.awaitSettled()
 		n.cancels.Store(1)
-		s.remove(s.Name)()
-		s.sendOnce(3, 0)
-		s.verifyUnordered()
+		s.deleteQueue(s.Name)()
+		s.sendDistinct(3, 0)
+		s.verifyExactlyOnceUnordered()
 		if n.cancels.Load() > 0 {
 			t.Error("the proxy saw no basic.cancel")
 		}
 	})
 }
 
-// network is a TCP proxy in front of a broker.
-type network struct {
+// faultProxy is a TCP proxy in front of a broker.
+type faultProxy struct {
 	address string
 	down    atomic.Bool  // closes every connection that carries data
 	frozen  atomic.Bool  // delays all data
@@ -100,10 +102,10 @@ type network struct {
 	clients sync.Map     // has each client's net.Conn as a key
 }
 
-func newNetwork(t *testing.T, broker string) *network {
+func newFaultProxy(t *testing.T, broker string) *faultProxy {
 	t.Helper()
 	listener := must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)
-	n := &network{address: listener.Addr().String()}
+	n := &faultProxy{address: listener.Addr().String()}
 	var all sync.WaitGroup
 	t.Cleanup(func() { n.frozen.Store(false); _ = listener.Close(); all.Wait() })
 	all.Go(func() {
@@ -130,7 +132,7 @@ func newNetwork(t *testing.T, broker string) *network {
 }
 
 // relay also replaces the address that Kafka advertises, or its clients would bypass the proxy.
-func (n *network) relay(to, from net.Conn, epoch int32) {
+func (n *faultProxy) relay(to, from net.Conn, epoch int32) {
 	encode := func(address string) []byte {
 		a := netip.MustParseAddrPort(address)
 		return binary.BigEndian.AppendUint32([]byte(a.Addr().String()), uint32(a.Port()))

@@ -17,9 +17,9 @@ import (
 )
 
 // The bodies are equal, so events with merged IDs would be acknowledged as duplicates.
-func TestNumericHeaders(t *testing.T) {
-	each(t, []target{{"rabbitmq", "quorum", false}, {"rabbitmq", "quorum", true}, {"amqp10", "quorum", false}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestNumericAMQPHeadersKeepFullPrecisionInIDsAndCopies(t *testing.T) {
+	forEachTarget(t, []target{{"rabbitmq", "quorum", false}, {"rabbitmq", "quorum", true}, {"amqp10", "quorum", false}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.idSource = "header"
 		ids := []any{
 			int8(-1), uint8(200), int16(2), uint16(3), int32(4), uint32(5), int64(6), int64(math.MinInt64 + 1), int64(math.MaxInt64 - 1),
@@ -38,12 +38,12 @@ func TestNumericHeaders(t *testing.T) {
 			s.publishTyped(`{"id":"same"}`, amqp.Table{"id": id, "padding": strings.Repeat("x", 30_000)})
 		}
 		s.publishTyped(`{"poison":true}`, all)
-		s.start("")
-		s.drain()
+		s.startWorker("")
+		s.awaitSettled()
 
 		granted := s.ledger("granted", "")
 		if n := len(s.ledger("effect", "")); n != len(ids) {
-			t.Errorf("%d effects of %d events: %v", n, len(ids), granted)
+			t.Errorf("%d effects of %d events, want one each; granted: %v", n, len(ids), granted)
 		}
 		s.dead.Adapter = "rabbitmq"
 		copied := fetch(t, s.dead, 1)[0].Raw.(*amqp.Delivery).Headers
@@ -59,20 +59,20 @@ func TestNumericHeaders(t *testing.T) {
 	})
 }
 
-func (s *scene) publishTyped(body string, headers amqp.Table) {
+func (s *scenario) publishTyped(body string, headers amqp.Table) {
 	headers[consumer.HeaderEventID] = s.message("", event{}).ID
 	must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
 		check(s.t, ch.Confirm(false))
 		m := amqp.Publishing{ContentType: "application/json", ContentEncoding: "identity", Headers: headers, Body: []byte(body)}
-		_, err := must(ch.PublishWithDeferredConfirm("", s.name, false, false, m))(s.t).WaitContext(deadline(s.t))
+		_, err := must(ch.PublishWithDeferredConfirm("", s.name, false, false, m))(s.t).WaitContext(timeoutContext(s.t))
 		return amqp.Queue{}, err
 	}))(s.t)
 }
 
-func TestNumericAttribute(t *testing.T) {
+func TestLargeSQSNumberKeepsItsDigitsInIDsAndCopies(t *testing.T) {
 	const id = "12345678901234567890123456789012345678"
-	each(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.idSource = "header"
 		attributes := map[string]types.MessageAttributeValue{}
 		for name := range strings.FieldsSeq("id a b c d e f g h i") { // enough for a packed copy
@@ -81,9 +81,9 @@ func TestNumericAttribute(t *testing.T) {
 		must(connectSQS(s.URL).SendMessage(t.Context(), &awssqs.SendMessageInput{
 			QueueUrl: &s.Name, MessageBody: new(`{"poison":true}`), MessageAttributes: attributes,
 		}))(t)
-		s.start("")
+		s.startWorker("")
 		if m := fetch(t, s.dead, 1)[0]; m.Header("id") != id || !strings.HasPrefix(m.Header(consumer.HeaderIdentity), "id="+s.operator.Prefix+id+"&") {
-			t.Errorf("dead letter: %v", m.Headers)
+			t.Errorf("dead letter headers = %v, want all 38 digits in the id header and the identity", m.Headers)
 		}
 	})
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// remove deletes a queue, topic or stream, and returns a function that creates it again.
-func (s *scene) remove(name string) (create func()) {
+// deleteQueue deletes a queue, topic or stream, and returns a function that creates it again.
+func (s *scenario) deleteQueue(name string) (create func()) {
 	t, ctx := s.t, s.t.Context()
 	t.Helper()
 	switch s.adapter {
@@ -66,7 +66,7 @@ func (s *scene) remove(name string) (create func()) {
 	}
 }
 
-func (s *scene) purge() {
+func (s *scenario) purge() {
 	t, ctx := s.t, s.t.Context()
 	t.Helper()
 	switch s.adapter {
@@ -85,7 +85,7 @@ func (s *scene) purge() {
 	}
 }
 
-func (s *scene) onRabbit(do func(*amqp.Channel) (int, error)) {
+func (s *scenario) onRabbit(do func(*amqp.Channel) (int, error)) {
 	s.t.Helper()
 	must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
 		_, err := do(ch)
@@ -93,20 +93,20 @@ func (s *scene) onRabbit(do func(*amqp.Channel) (int, error)) {
 	}))(s.t)
 }
 
-func (s *scene) nats() natsjs.JetStream {
+func (s *scenario) nats() natsjs.JetStream {
 	s.t.Helper()
 	js := must(connectNATS(s.URL))(s.t)
 	s.t.Cleanup(js.Conn().Close)
 	return js
 }
 
-func (s *scene) stream(name string) natsjs.Stream {
+func (s *scenario) stream(name string) natsjs.Stream {
 	s.t.Helper()
 	return must(s.nats().Stream(s.t.Context(), name))(s.t)
 }
 
-// sendOnce publishes n new events without duplicates, each with its own key.
-func (s *scene) sendOnce(n int, handlerTime time.Duration) {
+// sendDistinct publishes n new events without duplicates, each with its own key.
+func (s *scenario) sendDistinct(n int, handlerTime time.Duration) {
 	s.t.Helper()
 	for range n {
 		e := event{ID: fmt.Sprint(s.name, "-", len(s.events)), SleepMs: int(handlerTime.Milliseconds())}
@@ -115,56 +115,56 @@ func (s *scene) sendOnce(n int, handlerTime time.Duration) {
 	}
 }
 
-// hold returns while slow handlers run. Their messages need not be acknowledged.
-func (s *scene) hold(n int) {
+// startSlowHandlers returns while n slow handlers run. Their messages need not be acknowledged.
+func (s *scenario) startSlowHandlers(n int) {
 	s.t.Helper()
 	messages, granted := len(s.messages), len(s.ledger("granted", ""))
-	s.sendOnce(n, 2*time.Second)
+	s.sendDistinct(n, 2*time.Second)
 	s.await("the slow handlers", func() bool { return len(s.ledger("granted", "")) >= granted+n })
 	for i := messages; i < len(s.messages); i++ {
 		s.messages[i] = s.messages[0]
 	}
 }
 
-// verifyUnordered is verify for events that do not share keys.
-func (s *scene) verifyUnordered() {
+// verifyExactlyOnceUnordered is verifyExactlyOnce for events that do not share keys.
+func (s *scenario) verifyExactlyOnceUnordered() {
 	s.t.Helper()
 	s.verifyEffects()
 	s.verifyDeadLetters()
 }
 
-func (s *scene) verifyEffects() {
+func (s *scenario) verifyEffects() {
 	s.t.Helper()
-	s.drain()
+	s.awaitSettled()
 	s.awaitEffects()
 	if effects := s.ledger("effect", ""); len(effects) != len(s.events) {
-		s.t.Errorf("%s: %d effects of %d events: %v", s.target, len(effects), len(s.events), effects)
+		s.t.Errorf("%s: %d effects of %d events, want one each: %v", s.target, len(effects), len(s.events), effects)
 	}
 }
 
 // One worker lives through every operation, while its handlers still have messages from before it.
-func TestEverydayOperations(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		everydayOperations(newScene(t, g, queueOptions{}))
+func TestWorkerSurvivesPurgedAndRecreatedQueues(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		purgeAndRecreateQueues(newScenario(t, g, queueOptions{}))
 	})
 }
 
-func everydayOperations(s *scene) {
+func purgeAndRecreateQueues(s *scenario) {
 	s.t.Helper()
-	w := s.start("")
-	s.sendOnce(12, 0)
+	w := s.startWorker("")
+	s.sendDistinct(12, 0)
 	s.sendBad(consumer.ReasonNoID, event{}, nil)
 	s.verifyEffects()
-	for _, operation := range []func(){s.purge, func() { s.remove(s.Name)() }} {
-		s.hold(3)
+	for _, operation := range []func(){s.purge, func() { s.deleteQueue(s.Name)() }} {
+		s.startSlowHandlers(3)
 		operation()
-		s.sendOnce(30, 0) // beyond the old offsets
+		s.sendDistinct(30, 0) // beyond the old offsets
 		s.verifyEffects()
 	}
 	s.verifyDeadLetters()
 	clear(s.bad)
 
-	create := s.remove(s.dead.Name)
+	create := s.deleteQueue(s.dead.Name)
 	if s.adapter == "redis" { // a copy creates the stream
 		create()
 	}
@@ -174,30 +174,30 @@ func everydayOperations(s *scene) {
 		s.await("a failed copy", func() bool { return strings.Count(w.Output(), "forward") > failures })
 		create()
 	}
-	s.sendOnce(3, 0)
-	s.verifyUnordered()
+	s.sendDistinct(3, 0)
+	s.verifyExactlyOnceUnordered()
 }
 
 var positionTargets = targetsWhere(func(g target) bool { return g.variant == "" && (g.adapter == "kafka" || g.adapter == "jetstream") })
 
-// The worker makes both the ID and the digest from the position, so nothing else tells the messages apart.
+// The worker derives both the ID and the digest from the position, so nothing else distinguishes the messages.
 func TestReusedPositionsAreNewEvents(t *testing.T) {
-	each(t, positionTargets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, positionTargets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.idSource = "position"
-		w := s.start("")
-		s.sendOnce(9, 0)
-		s.drain()
-		s.remove(s.Name)()
+		w := s.startWorker("")
+		s.sendDistinct(9, 0)
+		s.awaitSettled()
+		s.deleteQueue(s.Name)()
 		before := len(s.messages)
-		s.sendOnce(12, 0)
-		s.verifyUnordered()
+		s.sendDistinct(12, 0)
+		s.verifyExactlyOnceUnordered()
 		if !slices.ContainsFunc(s.ledger("granted", ""), func(id string) bool { return strings.Contains(id, "@") }) {
-			t.Error("no position was reused")
+			t.Error("no event ID has the @ suffix of a reused position")
 		}
 
 		// The other SDK reads the messages again, and must find them under the same IDs.
-		s.stop(w)
+		s.stopWorker(w)
 		if g.adapter == "kafka" {
 			must(kafkaAdmin(t, s.URL).DeleteGroup(t.Context(), s.Group))(t)
 		} else {
@@ -207,19 +207,19 @@ func TestReusedPositionsAreNewEvents(t *testing.T) {
 			must(stream.CreateConsumer(t.Context(), reader))(t)
 		}
 		s.typescript = !g.typescript
-		s.start("")
+		s.startWorker("")
 		s.await("the second reading", func() bool { return len(missing(s.messages[before:], s.ledger("settled", "1"))) == 0 })
-		s.verifyUnordered()
+		s.verifyExactlyOnceUnordered()
 	})
 }
 
 func TestJetStreamAcknowledgesNothingInARecreatedStream(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: time.Minute})
-		s.start("")
-		s.sendOnce(1, 5*time.Second)
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: time.Minute})
+		s.startWorker("")
+		s.sendDistinct(1, 5*time.Second)
 		s.await("the slow handler", func() bool { return len(s.ledger("granted", "")) == 1 })
-		s.remove(s.Name)()
+		s.deleteQueue(s.Name)()
 		s.publish(t, s.message("", event{ID: s.name + "-unfinished", Fault: "hang"}))
 		s.await("both handlers", func() bool { return len(s.ledger("hang", "")) == 1 && len(s.ledger("effect", "")) == 1 })
 		time.Sleep(time.Second) // in which no acknowledgement may arrive
@@ -230,23 +230,24 @@ func TestJetStreamAcknowledgesNothingInARecreatedStream(t *testing.T) {
 }
 
 func TestDeletedMessageStopsBlockingItsKey(t *testing.T) {
-	each(t, positionTargets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+	forEachTarget(t, positionTargets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.tuning.MaxAttempts = 100_000
-		s.start("")
+		s.startWorker("")
 		s.publish(t, s.message("key", event{ID: s.name + "-poison", Poison: true}))
 		s.await("the first run", func() bool { return len(s.ledger("granted", "")) > 0 })
-		s.remove(s.Name)()
+		s.deleteQueue(s.Name)()
 		s.events = []string{s.name + "-next"}
 		s.publish(t, s.message("key", event{ID: s.events[0]}))
 		s.awaitEffects()
 	})
 }
 
-func TestJetStreamMovesTheSequenceOfTheReplySubject(t *testing.T) {
+// Entry.Moved returns the message as if it had the next stream sequence.
+func TestJetStreamMovedEntryAdvancesItsReplySubject(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{adapter: "jetstream"}, queueOptions{})
-	s.sendOnce(1, 0)
+	s := newScenario(t, target{adapter: "jetstream"}, queueOptions{})
+	s.sendDistinct(1, 0)
 	session := must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
 	var moved natsjs.Msg
 	poll.Eventually(t, "the message", func() bool {
@@ -255,16 +256,16 @@ func TestJetStreamMovesTheSequenceOfTheReplySubject(t *testing.T) {
 	})
 	parsed := must((&nats.Msg{Reply: moved.Reply(), Sub: &nats.Subscription{}}).Metadata())(t)
 	if parsed.Sequence != (nats.SequencePair{Stream: 2, Consumer: 1}) {
-		t.Errorf("%s", moved.Reply())
+		t.Errorf("reply subject = %s, want stream sequence 2 and consumer sequence 1", moved.Reply())
 	}
 }
 
 // Another worker has the new message, so the old one's session has seen no error.
 func TestJetStreamChecksItsConsumerBeforeALateAcknowledgement(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{adapter: "jetstream"}, queueOptions{ackTimeout: time.Minute})
+	s := newScenario(t, target{adapter: "jetstream"}, queueOptions{ackTimeout: time.Minute})
 	take := func() (session consumer.Session, d consumer.Delivery) {
-		s.sendOnce(1, 0)
+		s.sendDistinct(1, 0)
 		session = must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
 		poll.Eventually(t, "the message", func() bool {
 			check(t, session.Fetch(t.Context(), 1, func(got consumer.Delivery) { d = got }))
@@ -273,26 +274,26 @@ func TestJetStreamChecksItsConsumerBeforeALateAcknowledgement(t *testing.T) {
 		return session, d
 	}
 	session, old := take()
-	s.remove(s.Name)()
+	s.deleteQueue(s.Name)()
 	take()
 	time.Sleep(time.Second) // the interval between checks
-	err := old.Receipt.Ack(deadline(t), nil)
-	if check(t, session.Close(deadline(t))); err == nil || s.backlog() != 1 {
-		t.Errorf("acknowledged with %v, and the backlog is %d", err, s.backlog())
+	err := old.Receipt.Ack(timeoutContext(t), nil)
+	if check(t, session.Close(timeoutContext(t))); err == nil || s.backlog() != 1 {
+		t.Errorf("Ack = %v with a backlog of %d, want an error and 1", err, s.backlog())
 	}
 }
 
 func TestRedisReportsNoTrimmedEntryOfALiveWorker(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{adapter: "redis"}, queueOptions{ackTimeout: time.Hour})
+	s := newScenario(t, target{adapter: "redis"}, queueOptions{ackTimeout: time.Hour})
 	client := connectRedis(s.URL)
 	t.Cleanup(func() { _ = client.Close() })
-	s.sendOnce(1, 0)
+	s.sendDistinct(1, 0)
 	check(t, client.XReadGroup(t.Context(), &redis.XReadGroupArgs{Group: group, Consumer: "live", Streams: []string{s.name, ">"}}).Err())
 	s.purge()
 	session := must(s.broker(t).Connect(t.Context(), consumer.Subscription{MaxInFlight: 1}))(t)
 	check(t, session.Fetch(t.Context(), 1, func(consumer.Delivery) { t.Error("a trimmed entry was delivered") }))
 	if n := s.deadLetters(); n != 0 {
-		t.Errorf("%d dead letters", n)
+		t.Errorf("%d dead letters, want 0", n)
 	}
 }

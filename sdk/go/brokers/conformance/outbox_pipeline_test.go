@@ -27,19 +27,19 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// TestOutboxToInbox cuts the database off from the relay and the worker, while one event keeps
+// The test cuts the database off from the relay and the worker, while one event keeps
 // failing, another hangs its handler and a third cannot be published.
-func TestOutboxToInbox(t *testing.T) {
+func TestOutboxToInboxAppliesEventsOnceInOrderThroughAnOutage(t *testing.T) {
 	// Each pipeline has its own database connections, and the server's are limited.
 	running := make(chan struct{}, 3)
-	each(t, goTargets, func(t *testing.T, g target) {
+	forEachTarget(t, goTargets, func(t *testing.T, g target) {
 		running <- struct{}{}
 		t.Cleanup(func() { <-running })
 		const healthy = 120
 		p := newOutboxPipeline(t, g)
 		p.writeHealthy(0, healthy/2)
 		p.start()
-		p.await("the trouble to start", p.troubled)
+		p.await("the hung and the failing handler", p.badEventsHaveRun)
 		p.down.Store(true)
 		p.writeHealthy(healthy/2, healthy)
 		p.await("the outage to be noticed", func() bool { return p.relay.Stats().Failures >= 4 && p.loop.Stats().Paused > 0 })
@@ -54,10 +54,10 @@ func TestOutboxToInbox(t *testing.T) {
 
 		ledger, next := p.ledger(), map[int]int{}
 		for _, n := range ledger {
-			if n/keys != next[n%keys] || len(ledger) != healthy {
+			if n/orderKeyCount != next[n%orderKeyCount] || len(ledger) != healthy {
 				t.Fatalf("at event %d, the ledger has a gap, a repeat or a wrong order: %v", n, ledger)
 			}
-			next[n%keys]++
+			next[n%orderKeyCount]++
 		}
 		var dead []string
 		for _, m := range fetch(t, p.dead, p.deadLetters()) {
@@ -65,7 +65,7 @@ func TestOutboxToInbox(t *testing.T) {
 		}
 		// The outage can make the relay publish them twice.
 		if slices.Sort(dead); !slices.Equal(slices.Compact(dead), []string{"hang", "poison"}) {
-			t.Errorf("dead letters: %v", dead)
+			t.Errorf("dead letters = %v, want hang and poison", dead)
 		}
 	})
 }
@@ -85,7 +85,7 @@ func BenchmarkOutboxMemory(b *testing.B) {
 				if b.ReportMetric(peak, "MiB"); small == 0 {
 					small = peak
 				} else if b.ReportMetric(peak/small, "ratio"); peak > 1.5*small {
-					b.Errorf("%.1f MiB grew to %.1f MiB", small, peak)
+					b.Errorf("the peak heap grew from %.1f MiB to %.1f MiB, want at most 1.5 times", small, peak)
 				}
 			})
 		}
@@ -118,7 +118,7 @@ func pipelinePeakHeap(b *testing.B, g target, size int) (peak float64) {
 	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 3 WHERE length(body) = 1000"))(b)
 	before := heap()
 	p.start()
-	p.await("the trouble to start", p.troubled)
+	p.await("the hung and the failing handler", p.badEventsHaveRun)
 	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 0 WHERE state = 3"))(b)
 	sampleUntil := func(what string, done func() bool) {
 		p.await(what, func() bool { peak = max(peak, heap()-before); return done() })
@@ -186,7 +186,7 @@ func (p *outboxPipeline) event(id string, key int) outbox.Event {
 func (p *outboxPipeline) writeHealthy(from, to int) {
 	var events []outbox.Event
 	for n := from; n < to; n++ {
-		events = append(events, p.event(strconv.Itoa(n), n%keys))
+		events = append(events, p.event(strconv.Itoa(n), n%orderKeyCount))
 	}
 	p.box.write(p.t, events...)
 }
@@ -220,7 +220,7 @@ func (p *outboxPipeline) ledger() []int {
 	return must(pgx.CollectRows(must(p.box.pool.Query(p.t.Context(), "SELECT event FROM ledger ORDER BY position"))(p.t), pgx.RowTo[int]))(p.t)
 }
 
-func (p *outboxPipeline) troubled() bool { return p.hangs.Load() > 0 && p.poisons.Load() > 0 }
+func (p *outboxPipeline) badEventsHaveRun() bool { return p.hangs.Load() > 0 && p.poisons.Load() > 0 }
 
 // published reports whether only the parked event's follower is waiting.
 func (p *outboxPipeline) published() bool {

@@ -45,8 +45,9 @@ var publisherTargets = []target{
 }
 
 func TestOutboxPublishesOrderKeyAndTime(t *testing.T) {
-	each(t, publisherTargets, func(t *testing.T, g target) {
+	forEachTarget(t, publisherTargets, func(t *testing.T, g target) {
 		q, at := newQueue(t, g, queueOptions{}), time.UnixMicro(1_700_000_000_123_456)
+		// Each order key maps to its expected header value. The body repeats that value.
 		want := map[string]string{"": "", "clé 7%": "clé 7%", " a\r\nb\x01": "%20a%0D%0Ab%01", strings.Repeat("\t", 512): strings.Repeat("%09", 512)}
 		headers := map[string]string{}
 		for i := range 8 { // with the event ID, one less than SQS allows
@@ -57,14 +58,14 @@ func TestOutboxPublishesOrderKeyAndTime(t *testing.T) {
 		}
 		for _, m := range fetch(t, q.source, len(want)) {
 			if "="+m.Header(consumer.HeaderOrderKey) != string(m.Body) || m.Header("h7") != "v" || !must(consumer.HeaderTime(consumer.HeaderEventTime)(&m))(t).Equal(at) {
-				t.Errorf("%s: %q", m.Body, m.Headers)
+				t.Errorf("message %s has headers %q, want the order key in its body, h7 and the event time", m.Body, m.Headers)
 			}
 		}
 	})
 }
 
 func TestOutboxKeepsSimilarIDsApart(t *testing.T) {
-	each(t, append([]target{{adapter: "sqs", variant: "fifo"}}, publisherTargets...), func(t *testing.T, g target) {
+	forEachTarget(t, append([]target{{adapter: "sqs", variant: "fifo"}}, publisherTargets...), func(t *testing.T, g target) {
 		q, ids := newQueue(t, g, queueOptions{}), []string{"a", "a ", "\ta", "a\u00a0", "\ufeffa", "a%20", "b c", "b\nc", "b\rc", " "}
 		for _, id := range ids {
 			q.publish(t, outbox.Message{Event: outbox.Event{ID: id, Body: []byte("x")}})
@@ -86,9 +87,9 @@ func TestOutboxKeepsSimilarIDsApart(t *testing.T) {
 	})
 }
 
-// The broker may accept an odd event or reject it, but that must not look like an outage.
-func TestOutboxOddEventSparesItsBatch(t *testing.T) {
-	each(t, publisherTargets, func(t *testing.T, g target) {
+// The broker may accept an unusual event or reject it, but that must not look like an outage.
+func TestOutboxInvalidEventDoesNotFailItsBatch(t *testing.T) {
+	forEachTarget(t, publisherTargets, func(t *testing.T, g target) {
 		q := newQueue(t, g, queueOptions{})
 		for i, e := range []outbox.Event{
 			{Topic: ""}, {Topic: "not a topic"},
@@ -96,21 +97,21 @@ func TestOutboxOddEventSparesItsBatch(t *testing.T) {
 			{Topic: q.topic, Headers: map[string]string{"large": strings.Repeat("v", 200_000)}},
 		} {
 			e.ID, e.Body = uniqueName(), []byte("x")
-			errs := q.publisher.Publish(deadline(t), []outbox.Message{{Event: e}, {Event: outbox.Event{ID: uniqueName(), Topic: q.topic, Body: e.Body}}})
+			errs := q.publisher.Publish(timeoutContext(t), []outbox.Message{{Event: e}, {Event: outbox.Event{ID: uniqueName(), Topic: q.topic, Body: e.Body}}})
 			if errors.Is(errs[0], outbox.ErrUnavailable) || errs[1] != nil {
-				t.Errorf("event %d: %.300v", i, errs)
+				t.Errorf("event %d: errors = %.300v, want no ErrUnavailable and the second event published", i, errs)
 			}
 		}
 	})
 }
 
 func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
-	each(t, publisherTargets, func(t *testing.T, g target) {
+	forEachTarget(t, publisherTargets, func(t *testing.T, g target) {
 		r := restrict[g.adapter](t, newQueue(t, g, queueOptions{}))
 		publisher := r.login(password)
-		denied := publisher.Publish(deadline(t), []outbox.Message{{Event: outbox.Event{ID: "denied", Topic: r.forbidden, Body: []byte("x")}}})
+		denied := publisher.Publish(timeoutContext(t), []outbox.Message{{Event: outbox.Event{ID: "denied", Topic: r.forbidden, Body: []byte("x")}}})
 		if !errors.Is(denied[0], outbox.ErrForbidden) {
-			t.Fatal(denied[0])
+			t.Fatalf("Publish to the forbidden topic = %v, want ErrForbidden", denied[0])
 		}
 		box, events, healthy := newOutbox(t), make([]outbox.Event, 200), 0
 		for i := range events {
@@ -129,7 +130,7 @@ func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 		relay, stop := box.relay(t, outbox.RelayConfig{Publisher: r.login("wrong"), AttemptsMax: 1, PublishTimeout: 200 * time.Millisecond})
 		poll.Eventually(t, "failures with wrong credentials", func() bool { return relay.Stats().Failures >= 2 })
 		if stop(); relay.Stats() != (outbox.Stats{Failures: relay.Stats().Failures}) {
-			t.Fatalf("with wrong credentials: %+v", relay.Stats())
+			t.Fatalf("with wrong credentials: stats = %+v, want only failures, and nothing sent or parked", relay.Stats())
 		}
 
 		config := outbox.RelayConfig{Publisher: publisher, AttemptsMax: 1}
@@ -142,7 +143,7 @@ func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 		poll.Eventually(t, "one copy of each", func() bool { return r.stored() == healthy })
 		for _, e := range must(box.Parked(t.Context(), sqltx.Postgres(box.pool), "", 500))(t) {
 			if e.Topic == r.allowed {
-				t.Errorf("parked %+v", e)
+				t.Errorf("an event of the allowed topic was parked: %+v", e)
 			}
 		}
 	})
@@ -238,7 +239,7 @@ func restrictKafka(t *testing.T, q *queue) restricted {
 	}}
 }
 
-var restrictedNATSServer = shared("nats-outbox", func(dir, port string) (*server, error) {
+var restrictedNATSServer = sharedServer("nats-outbox", func(dir, port string) (*server, error) {
 	config := fmt.Sprintf(`authorization { timeout: 60, users: [{user: relay, password: %q, permissions: {publish: {deny: forbidden}}}] }`, password)
 	return natsProgram(dir, port, "-c", dir+"/conf"), os.WriteFile(dir+"/conf", []byte(config), 0o600)
 })
@@ -251,8 +252,8 @@ func restrictNATS(t *testing.T, q *queue) restricted {
 		t.Cleanup(conn.Close)
 		return must(natsjs.New(conn))(t)
 	}
-	stream := must(connect(password).CreateStream(deadline(t), natsjs.StreamConfig{Name: q.name}))(t)
-	stored := func() int { return int(must(stream.Info(deadline(t)))(t).State.Msgs) }
+	stream := must(connect(password).CreateStream(timeoutContext(t), natsjs.StreamConfig{Name: q.name}))(t)
+	stored := func() int { return int(must(stream.Info(timeoutContext(t)))(t).State.Msgs) }
 	return restricted{q.name, "forbidden", stored, func(secret string) outbox.Publisher { return jetstream.NewPublisher(connect(secret)) }}
 }
 

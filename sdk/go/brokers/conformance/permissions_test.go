@@ -19,7 +19,7 @@ import (
 )
 
 // wantDenial starts a worker with another URL, and expects a configuration error that has this text.
-func (s *scene) wantDenial(address, text string) {
+func (s *scenario) wantDenial(address, text string) {
 	s.t.Helper()
 	s.URL = address
 	s.wantConfigError()
@@ -55,9 +55,9 @@ func denySQS(t *testing.T, code func(action, queue string) string) string {
 	return front.URL
 }
 
-func TestSQSPermissions(t *testing.T) {
-	each(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestSQSWorkerNamesEachMissingPermission(t *testing.T) {
+	forEachTarget(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		for _, c := range []struct{ action, suffix, code, want string }{
 			{action: "GetQueueAttributes"}, {action: "ReceiveMessage", suffix: "-parked"}, {action: "DeleteMessage"},
 			{action: "ChangeMessageVisibility", suffix: "-parked"}, {action: "SendMessage", suffix: "-dead"},
@@ -80,13 +80,13 @@ func TestSQSPermissions(t *testing.T) {
 			}
 			return ""
 		})
-		s.start("")
-		s.send(1)
-		s.drain()
+		s.startWorker("")
+		s.sendRounds(1)
+		s.awaitSettled()
 		deny.Store(true)
 		s.wantLogLine("sqs:ReceiveMessage")
-		s.send(1)
-		s.verify()
+		s.sendRounds(1)
+		s.verifyExactlyOnce()
 	})
 }
 
@@ -110,14 +110,14 @@ func rabbitUsers(dir string) string {
 	return "load_definitions = " + file + "\n"
 }
 
-func TestRabbitMQPermissions(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestRabbitMQWorkerNamesEachMissingPermission(t *testing.T) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		address := s.URL
 		for user, want := range map[string]string{"reader": "write permission", "writer": "read permission", "outsider": "permissions", "unknown": "password"} {
 			if user == "outsider" && g.adapter == "amqp10" { // RabbitMQ drops the connection without a reason
 				s.URL = withUser(address, user)
-				s.start("")
+				s.startWorker("")
 				s.wantLogLine(want)
 				continue
 			}
@@ -129,10 +129,10 @@ func TestRabbitMQPermissions(t *testing.T) {
 // An alarm blocks the permission check's message, and only consumers can end the alarm.
 // The test is not parallel, because the alarm blocks every publisher.
 func TestRabbitMQWorkerStartsDuringAnAlarm(t *testing.T) {
-	var scenes []*scene
+	var scenes []*scenario
 	for _, g := range targetsWhere(func(g target) bool { return g.variant == "quorum" }) {
-		s := newScene(t, g, queueOptions{})
-		s.send(1)
+		s := newScenario(t, g, queueOptions{})
+		s.sendRounds(1)
 		scenes = append(scenes, s)
 	}
 	setDiskLimit := func(limit string) {
@@ -141,11 +141,11 @@ func TestRabbitMQWorkerStartsDuringAnAlarm(t *testing.T) {
 	setDiskLimit("1000000GB")
 	defer setDiskLimit("1MB")
 	for _, s := range scenes {
-		s.start("")
+		s.startWorker("")
 	}
 	for _, s := range scenes {
-		s.verify()
-		s.stop(s.workers[0])
+		s.verifyExactlyOnce()
+		s.stopWorker(s.workers[0])
 	}
 }
 
@@ -154,7 +154,7 @@ var natsDenials = map[string]string{
 	"info": "$JS.API.STREAM.INFO.", "create": "$JS.API.CONSUMER.CREATE.", "pull": "$JS.API.CONSUMER.MSG.NEXT.", "dead": "warifu.dead.", "ack": "$JS.ACK.",
 }
 
-var natsWithUsers = shared("nats-users", func(dir, port string) (*server, error) {
+var natsWithUsers = sharedServer("nats-users", func(dir, port string) (*server, error) {
 	users := []string{"{user: admin, password: test}"}
 	for user, prefix := range natsDenials {
 		users = append(users, fmt.Sprintf("{user: %s, password: test, permissions: {publish: {deny: [%q]}}}", user, prefix+">"))
@@ -164,9 +164,9 @@ var natsWithUsers = shared("nats-users", func(dir, port string) (*server, error)
 		os.WriteFile(config, []byte("no_auth_user: admin\nauthorization: {users: ["+strings.Join(users, ",")+"]}"), 0o600)
 })
 
-func TestJetStreamPermissions(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{server: natsWithUsers})
+func TestJetStreamWorkerNamesEachMissingPermission(t *testing.T) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{server: natsWithUsers})
 		address := s.URL
 		for user, prefix := range natsDenials {
 			if user != "ack" {
@@ -175,15 +175,15 @@ func TestJetStreamPermissions(t *testing.T) {
 		}
 		// Only a real acknowledgement can test this permission.
 		s.URL = withUser(address, "ack")
-		s.send(1)
-		s.start("")
+		s.sendRounds(1)
+		s.startWorker("")
 		s.wantLogLine(natsDenials["ack"])
 	})
 }
 
-func TestRedisPermissions(t *testing.T) {
+func TestRedisWorkerNamesEachMissingPermission(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, target{adapter: "redis"}, queueOptions{})
+	s := newScenario(t, target{adapter: "redis"}, queueOptions{})
 	address, client := s.URL, connectRedis(s.URL)
 	t.Cleanup(func() { _ = client.Close() })
 	for _, command := range []string{"XPENDING", "TYPE", "XREADGROUP", "XAUTOCLAIM", "XCLAIM", "XACK", "XADD", "XDEL", "XGROUP", "MULTI"} {

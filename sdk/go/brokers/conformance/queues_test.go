@@ -94,8 +94,8 @@ func openBroker(t testing.TB, s source) consumer.Broker {
 	return b
 }
 
-// retry repeats a query, because a broker may still be recovering from a restart.
-func retry(t testing.TB, query func() (int, error)) func() int {
+// withRetries repeats a query until it succeeds, because a broker may still be recovering from a restart.
+func withRetries(t testing.TB, query func() (int, error)) func() int {
 	t.Helper()
 	return func() (n int) {
 		poll.EventuallyNoError(t, "the broker", func() (err error) { n, err = query(); return err })
@@ -138,7 +138,7 @@ func createRabbit(t testing.TB, q *queue) {
 		}
 	}
 	count := func(name string) func() int {
-		return retry(t, func() (int, error) {
+		return withRetries(t, func() (int, error) {
 			return withChannel(q.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
 				return ch.QueueDeclarePassive(name, true, false, false, false, nil)
 			})
@@ -163,7 +163,7 @@ func createJetStream(t testing.TB, q *queue) {
 	create := func(stream natsjs.StreamConfig, c natsjs.ConsumerConfig) func() int {
 		c.Durable, c.AckWait, stream.MaxMsgSize = group, q.ackTimeout, int32(q.sizeLimit)
 		pull := must(must(js.CreateStream(t.Context(), stream))(t).CreateConsumer(t.Context(), c))(t)
-		return retry(t, func() (int, error) {
+		return withRetries(t, func() (int, error) {
 			info, err := pull.Info(t.Context())
 			if err != nil {
 				return 0, err
@@ -202,7 +202,7 @@ func createSQS(t testing.TB, q *queue) {
 	q.Name, q.topic = create(q.name), q.name+suffix
 	q.publisher = sqs.NewPublisher(client, q.Name[:len(q.Name)-len(q.topic)])
 	count := func(url string) func() int {
-		return retry(t, func() (int, error) {
+		return withRetries(t, func() (int, error) {
 			out, err := client.GetQueueAttributes(t.Context(), &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: []types.QueueAttributeName{"All"}})
 			if err != nil {
 				return 0, err
@@ -223,7 +223,7 @@ func createRedis(t testing.TB, q *queue) {
 		if !q.exists {
 			check(t, client.XGroupCreateMkStream(t.Context(), stream, group, "0").Err())
 		}
-		return retry(t, func() (int, error) {
+		return withRetries(t, func() (int, error) {
 			groups, err := client.XInfoGroups(t.Context(), stream).Result()
 			if err != nil {
 				return 0, err
@@ -237,7 +237,7 @@ func createRedis(t testing.TB, q *queue) {
 		return
 	}
 	create(q.dead.Name)
-	q.deadLetters = retry(t, func() (int, error) {
+	q.deadLetters = withRetries(t, func() (int, error) {
 		n, err := client.XLen(t.Context(), q.dead.Name).Result()
 		return int(n), err
 	})

@@ -12,15 +12,15 @@ import (
 
 // RabbitMQ 4.2 lets no consumer raise the timeout, so the worker must get through it.
 func TestConsumerTimeoutKeepsTheOrder(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
 		const timeout, held = time.Second, 3 * concurrency
-		s := newDeployScene(t, g, queueOptions{rabbitArguments: amqp.Table{"x-consumer-timeout": timeout.Milliseconds()}})
+		s := newDeployScenario(t, g, queueOptions{rabbitArguments: amqp.Table{"x-consumer-timeout": timeout.Milliseconds()}})
 		s.sendOrdered("k", held, event{Gated: true})
-		s.start("")
-		s.awaitOwn("delivered", 7*held) // more than the adapters assume without DeliveryLimit
+		s.startWorker("")
+		s.awaitFromLastWorker("delivered", 7*held) // more than the adapters assume without DeliveryLimit
 		s.wantLogLine("consumer-timeout")
 		s.openGate()
-		s.judgeOrder()
+		s.verifyOrderPerKey()
 	})
 }
 
@@ -28,70 +28,70 @@ func TestConsumerTimeoutKeepsTheOrder(t *testing.T) {
 func TestMessageThatRabbitMQReleasesReturnsInOrder(t *testing.T) {
 	t.Parallel()
 	const held, amqpReleased = 3 * concurrency, 0x26
-	s := newDeployScene(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
+	s := newDeployScenario(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
 	s.sendOrdered("k", held, event{Gated: true})
-	n := newNetwork(t, strings.TrimPrefix(s.URL, "amqp://"))
+	n := newFaultProxy(t, strings.TrimPrefix(s.URL, "amqp://"))
 	s.URL = "amqp://" + n.address
-	s.start("")
-	s.awaitOwn("delivered", held)
+	s.startWorker("")
+	s.awaitFromLastWorker("delivered", held)
 	for conn := range n.clients.Range {
 		busChannel{conn: conn.(net.Conn)}.send(amqpDisposition, nil, false, uint32(0), nil, false, composite(amqpReleased))
 	}
-	s.awaitOwn("delivered", 2*held)
+	s.awaitFromLastWorker("delivered", 2*held)
 	s.openGate()
-	s.judgeOrder()
+	s.verifyOrderPerKey()
 }
 
 // The frozen worker loses its lease, but RabbitMQ keeps its messages until it is killed.
 func TestSuccessorOfAFrozenWorkerWaitsForItsMessages(t *testing.T) {
 	t.Parallel()
-	s := newDeployScene(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
+	s := newDeployScenario(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})
 	s.tuning.SingleActive, s.tuning.DrainTimeout = true, time.Second
 	s.sendOrdered("k", 2, event{Gated: true})
-	first := s.start("")
-	s.awaitOwn("delivered", 2)
+	first := s.startWorker("")
+	s.awaitFromLastWorker("delivered", 2)
 	first.MustSignal(t, syscall.SIGSTOP)
 	s.openGate()
-	s.start("")
+	s.startWorker("")
 	s.wantLogLine("is active")
 	s.sendOrdered("k", 2*concurrency, event{})
 	time.Sleep(time.Second)
 	first.Kill()
-	s.judgeOrder()
+	s.verifyOrderPerKey()
 }
 
 func TestOtherKeysContinueOnAQueueWithASingleActiveConsumer(t *testing.T) {
-	each(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
-		s := newDeployScene(t, g, queueOptions{rabbitArguments: amqp.Table{"x-single-active-consumer": true}})
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
+		s := newDeployScenario(t, g, queueOptions{rabbitArguments: amqp.Table{"x-single-active-consumer": true}})
 		s.tuning.SingleActive = true
 		s.sendOrdered("k", 3*concurrency, event{Gated: true})
 		s.sendOrdered("other", 1, event{})
-		first := s.start("")
-		s.awaitOwn("effect", 1)
-		s.start("")
+		first := s.startWorker("")
+		s.awaitFromLastWorker("effect", 1)
+		s.startWorker("")
 		s.wantLogLine("standing by")
-		s.stop(first)
+		s.stopWorker(first)
 		s.openGate()
-		s.judgeOrder()
+		s.verifyOrderPerKey()
 	})
 }
 
-// A worker that is killed while it takes the requeued messages back leaves its share behind the others.
-func TestInterruptedTakeBackKeepsTheOrder(t *testing.T) {
-	each(t, quorumTargets, func(t *testing.T, g target) {
+// A worker that is killed while it receives requeued messages again leaves those behind the others.
+func TestRepeatedPartialRequeuesKeepTheOrder(t *testing.T) {
+	forEachTarget(t, quorumTargets, func(t *testing.T, g target) {
 		const held = 3 * concurrency
-		s := newDeployScene(t, g, queueOptions{})
+		s := newDeployScenario(t, g, queueOptions{})
 		s.sendOrdered("k", held+concurrency, event{})
 		for _, n := range []int{held - concurrency, held, held / 2, 3} {
 			s.requeueFirst(n)
 		}
-		s.start("")
-		s.judgeOrder()
+		s.startWorker("")
+		s.verifyOrderPerKey()
 	})
 }
 
 // requeueFirst receives n messages, and disconnects without acknowledging them.
-func (s *scene) requeueFirst(n int) {
+func (s *scenario) requeueFirst(n int) {
 	s.t.Helper()
 	must(withChannel(s.URL, func(ch *amqp.Channel) (amqp.Queue, error) {
 		check(s.t, ch.Qos(n, 0, false))

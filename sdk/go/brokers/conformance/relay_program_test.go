@@ -56,8 +56,8 @@ func (q *queue) relayURL() string {
 	return q.URL
 }
 
-func TestRelayProgram(t *testing.T) {
-	each(t, publisherTargets, func(t *testing.T, g target) {
+func TestRelayProgramPublishesInOrderAndExitsCleanly(t *testing.T) {
+	forEachTarget(t, publisherTargets, func(t *testing.T, g target) {
 		q, box := newQueue(t, g, queueOptions{ackTimeout: poll.Timeout}), newOutbox(t)
 		const events = 5
 		for n := range events {
@@ -69,7 +69,7 @@ func TestRelayProgram(t *testing.T) {
 		wantExit(t, p, 0)
 		for n, m := range fetch(t, q.source, events) {
 			if id := m.Header(consumer.HeaderEventID); id != strconv.Itoa(n) {
-				t.Errorf("message %d is event %s", n, id)
+				t.Errorf("message %d is event %s, want the event with the same number", n, id)
 			}
 		}
 	})
@@ -91,6 +91,7 @@ func TestRelayProgramStartsBeforeItsBroker(t *testing.T) {
 	t.Cleanup(broker.kill)
 	address, box := withUser(broker.url, "relay"), newOutbox(t)
 	box.write(t, outbox.Event{Topic: "orders"})
+	// A wrong table is a usage error, but an unreachable broker is not.
 	wantExit(t, box.startRelayProgram(t, address, "--table", "misspelled"), 2)
 
 	p := box.startRelayProgram(t, address, "--metrics-listen", metrics)
@@ -109,6 +110,6 @@ func TestRelayProgramStartsBeforeItsBroker(t *testing.T) {
 	stream := must(js.CreateStream(t.Context(), natsjs.StreamConfig{Name: "orders"}))(t)
 	box.awaitPublished(t, p)
 	if n := must(stream.Info(t.Context()))(t).State.Msgs; n != 1 {
-		t.Errorf("%d messages", n)
+		t.Errorf("the stream has %d messages, want 1", n)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-func TestRelayProgramFollowsRotatedCredentials(t *testing.T) {
+func TestRelayProgramReloadsRotatedCredentials(t *testing.T) {
 	t.Parallel()
 	dir, box := t.TempDir(), newOutbox(t)
 	broker := natsProgram(dir, freePort(), "--user", "relay", "--pass", "test")
@@ -30,6 +30,7 @@ func TestRelayProgramFollowsRotatedCredentials(t *testing.T) {
 	database := box.pool.Config().ConnString()
 	p := box.startRelayProgram(t, "", "--metrics-listen", "127.0.0.1:"+freePort(),
 		"--broker-file", write("broker", withUser(broker.url, "retired")), "--database-file", write("database", database))
+	// Each reload of a valid file, and each SIGHUP, logs "relay started" again.
 	await := func(line string, times int) {
 		t.Helper()
 		p.MustAwait(t, line, func() bool { return strings.Count(p.Output(), line) >= times })

@@ -42,13 +42,14 @@ func TestRelayProgramSignsInWithOAuth(t *testing.T) {
 	}
 	p := box.startRelayProgram(t, withUser(address, "relay")+"&scope=publish")
 	box.awaitPublished(t, p)
+	// After the token has expired, the relay must fetch a new one.
 	time.Sleep(time.Until(time.Unix(expiry.Load()+1, 0)))
 	box.write(t, outbox.Event{Topic: q.topic})
 	box.awaitPublished(t, p)
 	fetch(t, q.source, 2)
 }
 
-func TestRelayProgramTakesAPrismaURL(t *testing.T) {
+func TestRelayProgramAcceptsAPrismaDatabaseURL(t *testing.T) {
 	t.Parallel()
 	for _, pooled := range []string{"false", "true"} {
 		q, box := newQueue(t, target{adapter: "redis"}, queueOptions{}), newOutbox(t)

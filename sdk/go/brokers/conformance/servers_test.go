@@ -63,8 +63,8 @@ type server struct {
 	kill  func()
 }
 
-// shared starts a server on first use and keeps it until the tests end.
-func shared(name string, prepare func(dir, port string) (*server, error)) func() (*server, error) {
+// sharedServer starts a server on first use and keeps it until the tests end.
+func sharedServer(name string, prepare func(dir, port string) (*server, error)) func() (*server, error) {
 	return sync.OnceValues(func() (*server, error) {
 		dir := filepath.Join(scratch, name)
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -82,8 +82,8 @@ func shared(name string, prepare func(dir, port string) (*server, error)) func()
 	})
 }
 
-// program returns a server that is ready once it listens on port.
-func program(scheme, port string, env []string, args ...string) *server {
+// newServerProcess returns a server that is ready once it listens on port.
+func newServerProcess(scheme, port string, env []string, args ...string) *server {
 	address := "127.0.0.1:" + port
 	var p *subprocess.Process
 	start := func() (err error) {
@@ -165,20 +165,20 @@ var sharedWarifu = sync.OnceValues(func() (*warifuServer, error) {
 // natsProgram returns a JetStream server that keeps its data in dir.
 func natsProgram(dir, port string, flags ...string) *server {
 	args := []string{filepath.Join(tools, "brokers/nats/nats-server"), "-js", "-a", "127.0.0.1", "-p", port, "-sd", dir}
-	return program("nats", port, nil, append(args, flags...)...)
+	return newServerProcess("nats", port, nil, append(args, flags...)...)
 }
 
-var natsServer = shared("nats", func(dir, port string) (*server, error) { return natsProgram(dir, port), nil })
+var natsServer = sharedServer("nats", func(dir, port string) (*server, error) { return natsProgram(dir, port), nil })
 
 func redisProgram(binary string) func(dir, port string) (*server, error) {
 	return func(dir, port string) (*server, error) {
-		return program("redis", port, nil, binary, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--appendonly", "yes"), nil
+		return newServerProcess("redis", port, nil, binary, "--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--appendonly", "yes"), nil
 	}
 }
 
 var (
-	redisServer  = shared("redis", redisProgram("redis-server"))
-	redis8Server = shared("redis8", redisProgram(filepath.Join(tools, "brokers/redis8/bin/redis-server")))
+	redisServer  = sharedServer("redis", redisProgram("redis-server"))
+	redis8Server = sharedServer("redis8", redisProgram(filepath.Join(tools, "brokers/redis8/bin/redis-server")))
 )
 
 // syncEveryWrite lasts until Redis restarts. By default, Redis confirms writes that it
@@ -191,7 +191,7 @@ func syncEveryWrite(t *testing.T, redis *server) {
 
 var rabbitEnv []string // lets rabbitmqctl reach the shared server
 
-var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
+var rabbitServer = sharedServer("rabbitmq", func(dir, port string) (*server, error) {
 	prefix, epmdPort := filepath.Join(tools, "brokers/rabbitmq"), freePort()
 	config := "listeners.tcp.1 = 127.0.0.1:" + port + "\ndistribution.listener.interface = 127.0.0.1\nmax_message_size = 500000\ndisk_free_limit.absolute = 1MB\n"
 	config += rabbitUsers(dir)
@@ -210,9 +210,9 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 	}
 	rabbitEnv = env
 	// RabbitMQ would start epmd as a daemon that outlives the tests.
-	epmd := program("tcp", epmdPort, env, prefix+"/bin/epmd")
+	epmd := newServerProcess("tcp", epmdPort, env, prefix+"/bin/epmd")
 	atExit(epmd.kill)
-	node := program("amqp", port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server")
+	node := newServerProcess("amqp", port, env, prefix+"/lib/rabbitmq/sbin/rabbitmq-server")
 	listen := node.start
 	// RabbitMQ listens before it has booted. Deleting a classic queue in that time corrupts the next one of its name.
 	node.start = func() error {
@@ -231,8 +231,8 @@ var rabbitServer = shared("rabbitmq", func(dir, port string) (*server, error) {
 
 // motoServer keeps its queues in memory, so a proxy that drops every connection stands
 // in for a restart.
-var motoServer = shared("moto", func(_, port string) (*server, error) {
-	moto := program("http", port, []string{"AWS_EC2_METADATA_DISABLED=true", "MOTO_DISABLE_GLOBAL_CORS=true"},
+var motoServer = sharedServer("moto", func(_, port string) (*server, error) {
+	moto := newServerProcess("http", port, []string{"AWS_EC2_METADATA_DISABLED=true", "MOTO_DISABLE_GLOBAL_CORS=true"},
 		filepath.Join(tools, "brokers/moto/bin/python"), "testdata/moto_server.py", port)
 	atExit(moto.kill)
 	target, _ := url.Parse(moto.url)

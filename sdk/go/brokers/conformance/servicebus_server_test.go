@@ -69,7 +69,7 @@ type busLink struct {
 	nextID           *uint32 // the session's next delivery ID
 }
 
-var serviceBusServer = shared("servicebus", func(_, port string) (*server, error) {
+var serviceBusServer = sharedServer("servicebus", func(_, port string) (*server, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:"+port)
 	if err != nil {
 		return nil, err

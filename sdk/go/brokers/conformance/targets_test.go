@@ -81,7 +81,8 @@ var adapters = map[string]struct {
 	"artemis": {artemisServer, createArtemis}, "servicebus": {serviceBusServer, createServiceBus},
 }
 
-func each(t *testing.T, targets []target, test func(*testing.T, target)) {
+// forEachTarget runs the test on every target, in parallel.
+func forEachTarget(t *testing.T, targets []target, test func(*testing.T, target)) {
 	t.Helper()
 	t.Parallel()
 	for _, g := range targets {
@@ -98,7 +99,7 @@ type source struct {
 	Group              string
 	TransactionalID    string
 	AckTimeout         time.Duration
-	DeliveryLimit      int // what the AMQP adapters are told
+	DeliveryLimit      int // passed to the AMQP adapters
 }
 
 func (s source) open() (_ consumer.Broker, closeClient func(), _ error) {

@@ -175,20 +175,20 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 	if err := json.Unmarshal(m.Body, &e); err != nil || e.Poison {
 		return warifu.Completion{}, warifu.Retryable(errors.New("poison"))
 	}
-	if err := w.misbehave(&e); err != nil {
+	if err := w.injectFault(&e); err != nil {
 		return warifu.Completion{}, err
 	}
 	time.Sleep(time.Duration(e.SleepMs) * time.Millisecond)
-	w.pass("before-effect")
+	w.passCrashPoint("before-effect")
 	err := effect(e.ID)
-	w.pass("after-effect")
+	w.passCrashPoint("after-effect")
 	if e.FailAfterEffect {
 		err = errors.New("timeout after the effect")
 	}
 	return warifu.Completion{}, err
 }
 
-func (w *worker) misbehave(e *event) error {
+func (w *worker) injectFault(e *event) error {
 	if _, err := os.Stat(w.Tuning.Gate); e.Gated && err == nil {
 		return warifu.Retryable(errors.New("the gate is closed"))
 	}
@@ -212,7 +212,8 @@ func (w *worker) misbehave(e *event) error {
 	select {}
 }
 
-func (w *worker) pass(point string) {
+// passCrashPoint kills the worker if this is its configured crash point and it has passed it often enough.
+func (w *worker) passCrashPoint(point string) {
 	if point == w.Crash && w.passes.Add(1) >= crashAfter {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
@@ -267,6 +268,6 @@ func (r *recordingReceipt) Forward(ctx context.Context, to consumer.Destination,
 
 // Ack writes first: after a crash between the two steps, the broker would not redeliver.
 func (r *recordingReceipt) Ack(ctx context.Context, result *warifu.Stored) error {
-	r.worker.pass("before-ack")
+	r.worker.passCrashPoint("before-ack")
 	return errors.Join(r.worker.record(r.outcome, r.message), r.Receipt.Ack(ctx, result))
 }

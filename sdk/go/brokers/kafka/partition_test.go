@@ -10,9 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// A partition tracks each fetched record in a slot. A record's output is produced in the same
+// transaction as the commit. A checkpoint is {unfinished offsets, next offset}. A finished
+// record is committed ahead of an earlier, unfinished one only if that one is overdue.
+
 var notOverdue, allOverdue = time.Unix(0, 0), time.Unix(1, 0)
 
-// reassign starts from what Kafka stores of a checkpoint.
+// reassign simulates a new owner, which starts from the checkpoint as Kafka stores it and
+// then fetches the records at offsets.
 func reassign(t *testing.T, c checkpoint, offsets ...int64) *partition {
 	t.Helper()
 	p := &partition{end: math.MaxInt64, committed: parseCheckpoint(c.offset(), c.metadata())}
@@ -54,11 +59,12 @@ func sequence(n, step int64) (offsets []int64) {
 	return offsets
 }
 
-func TestCommitIsTheSettledPrefix(t *testing.T) {
+func TestCommitAdvancesOnlyOverTheFinishedPrefix(t *testing.T) {
 	t.Parallel()
 	p := reassign(t, checkpoint{}, 100, 101, 102, 110)
 	slots := deliverAll(p)
 	var produced []int64
+	// Each step is the record that finishes, and the commit that follows.
 	for _, step := range [][2]int64{{0, 101}, {2, 101}, {1, 110}, {3, 111}} {
 		settleWithOutput(p, slots[step[0]])
 		if produced = append(produced, commitPlan(p, notOverdue)...); !p.committed.equal(checkpoint{next: step[1]}) {
@@ -66,7 +72,7 @@ func TestCommitIsTheSettledPrefix(t *testing.T) {
 		}
 	}
 	if !slices.IsSorted(produced) {
-		t.Errorf("output order %v", produced)
+		t.Errorf("outputs were produced in the order %v, want offset order", produced)
 	}
 }
 
@@ -89,7 +95,7 @@ func TestEachOutputIsCommittedOnceAcrossCrashes(t *testing.T) {
 			}
 		}
 		if slices.Sort(produced); !slices.Equal(produced, offsets) || p.outputBytes != 0 {
-			t.Fatalf("seed %d: produced %v", seed, produced)
+			t.Fatalf("seed %d: produced %v, want each offset once and no output bytes left", seed, produced)
 		}
 	}
 }
@@ -105,11 +111,13 @@ func TestOnlyUnfinishedRecordsUseMemory(t *testing.T) {
 		}
 		commitPlan(p, allOverdue)
 		if size := len(p.committed.metadata()); len(p.slots) != 4000 || size > 4096 || size < 4000 {
-			t.Errorf("%d slots, %d bytes of metadata", len(p.slots), size)
+			t.Errorf("%d slots and %d bytes of metadata, want 4000 slots and 4000-4096 bytes", len(p.slots), size)
 		}
 	}
 }
 
+// Record 0 has a huge output that is not ready. It blocks record 2, which has the same key,
+// and stops the delivery of record 3.
 func TestWaitingOutputHoldsItsKeyAndBoundsDeliveries(t *testing.T) {
 	t.Parallel()
 	p := reassign(t, checkpoint{}, 0, 1, 2, 3)
@@ -121,25 +129,25 @@ func TestWaitingOutputHoldsItsKeyAndBoundsDeliveries(t *testing.T) {
 	settleWithOutput(p, p.slots[1])
 	settleWithOutput(p, p.slots[2])
 	if produced := commitPlan(p, allOverdue); !slices.Equal(produced, []int64{1}) || len(deliverAll(p)) > 0 {
-		t.Errorf("produced %v; %d slots", produced, len(p.slots))
+		t.Errorf("produced %v with %d slots, want only offset 1 and no further delivery", produced, len(p.slots))
 	}
 }
 
-func TestCheckpointMetadata(t *testing.T) {
+func TestCheckpointMetadataAppliesOnlyIfValidForItsOffset(t *testing.T) {
 	t.Parallel()
 	const valid = "warifu1:CgQG"
 	c := parseCheckpoint(5, valid)
 	if !c.equal(checkpoint{[]int64{5, 7}, 10}) {
-		t.Errorf("parsed %v", c)
+		t.Errorf("parsed %v, want 5 and 7 unfinished before offset 10", c)
 	}
 	for _, metadata := range []string{valid, "", "member-1", "warifu1:", "warifu1:!", "warifu1:CAE", "warifu1:CIA"} {
 		if got := parseCheckpoint(4, metadata); !got.equal(checkpoint{next: 4}) {
-			t.Errorf("%q at offset 4 = %v", metadata, got)
+			t.Errorf("%q at offset 4 = %v, want the metadata ignored", metadata, got)
 		}
 	}
 	p := reassign(t, c, 6, 8, 9) // compaction has removed the open records
 	if commitPlan(p, notOverdue); p.committed.offset() != 10 {
-		t.Errorf("committed %v", p.committed)
+		t.Errorf("committed %v, want offset 10", p.committed)
 	}
 }
 
@@ -151,18 +159,19 @@ func TestRecordsThatReplaceFinishedOnesAreDelivered(t *testing.T) {
 		t.Fatal(err)
 	}
 	if slots := deliverAll(p); len(slots) != 2 || slots[1].offset != 7 || !p.committed.equal(checkpoint{[]int64{5}, 7}) || p.epoch != 4 {
-		t.Errorf("%d records, commit %v, epoch %d", len(slots), p.committed, p.epoch)
+		t.Errorf("%d records, commit %v, epoch %d; want offsets 5 and 7 delivered, the commit cut back to 7, and epoch 4", len(slots), p.committed, p.epoch)
 	}
 }
 
 func TestOnlyAnotherTopicOfTheSameClusterInvalidatesACommit(t *testing.T) {
 	t.Parallel()
+	// A logID is a cluster ID and a topic ID. A new topic ID means that the topic was recreated.
 	log := logID{"a", [16]byte{1}}
 	for metadata, want := range map[string]bool{
 		log.metadata(): false, logID{"a", [16]byte{2}}.metadata(): true, logID{"ab", [16]byte{2}}.metadata(): false, "": false, "warifu1:CgQG": false,
 	} {
 		if log.replaces(metadata) != want || (logID{cluster: "a"}).replaces(metadata) {
-			t.Errorf("%q: want %t", metadata, want)
+			t.Errorf("replaces(%q) should be %t, and false without a topic ID", metadata, want)
 		}
 	}
 }

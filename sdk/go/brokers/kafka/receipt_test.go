@@ -7,7 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func TestStampTellsRecordsWithOneTimestampApart(t *testing.T) {
+// A stamp is the timestamp, followed by the key and each header in hex.
+func TestStampDistinguishesRecordsWithEqualTimestamps(t *testing.T) {
 	at := time.UnixMilli(7)
 	for want, record := range map[string]*kgo.Record{
 		"7/":       {Timestamp: at},

@@ -60,7 +60,8 @@ func batch(queue string, ids ...string) string {
 	return `{"Records":[` + strings.Join(records, ",") + `]}`
 }
 
-func TestPartialFailures(t *testing.T) {
+// An empty ID fails its message. In a FIFO queue, the rest of its group fails too.
+func TestFailedMessagesAreReportedAsBatchItemFailures(t *testing.T) {
 	t.Parallel()
 	handler := newHandler(t, devclient.New(t), succeed)
 	for event, want := range map[string]string{
@@ -74,7 +75,8 @@ func TestPartialFailures(t *testing.T) {
 	}
 }
 
-func TestFailsTheInvocationByDefault(t *testing.T) {
+// Without ReportBatchItemFailures, Lambda would delete every message of a successful invocation.
+func TestHandlerErrorFailsTheInvocationByDefault(t *testing.T) {
 	t.Parallel()
 	service := consumer.Service(devclient.New(t), func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
 		return warifu.Completion{}, os.ErrNotExist
@@ -84,11 +86,11 @@ func TestFailsTheInvocationByDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := invoke(t, handler, batch("orders", "a")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the handler's error", err)
 	}
 }
 
-func TestConfigurationErrors(t *testing.T) {
+func TestMisconfigurationReturnsErrConfig(t *testing.T) {
 	t.Parallel()
 	handler := newHandler(t, devclient.New(t), succeed)
 	var event events.SQSEvent
@@ -103,12 +105,12 @@ func TestConfigurationErrors(t *testing.T) {
 	_, errs["wrong key"] = invoke(t, newHandler(t, devclient.New(t, warifu.WithAPIKey("wrong")), succeed), batch("orders", "a"))
 	for name, err := range errs {
 		if !errors.Is(err, consumer.ErrConfig) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrConfig", name, err)
 		}
 	}
 }
 
-func TestMessageAndDigest(t *testing.T) {
+func TestRecordBecomesAMessageWithTheRawBodyDigest(t *testing.T) {
 	t.Parallel()
 	client := devclient.New(t)
 	var got consumer.Message
@@ -118,10 +120,10 @@ func TestMessageAndDigest(t *testing.T) {
 	}
 	if got.Topic != "https://sqs.eu-west-1.amazonaws.com/123456789012/orders" || got.ID != "" || got.Key != "g" ||
 		!maps.Equal(got.Headers, map[string]string{"text": "plain", "bytes": "hi", "packed": "yo"}) {
-		t.Errorf("got %+v", got)
+		t.Errorf("message = %+v, want the queue URL, no ID, the group as key and the unpacked attributes", got)
 	}
 	claim, err := client.Claim(t.Context(), warifu.Event{Consumer: "inventory", ID: "é", Digests: []warifu.Digest{digest.Raw([]byte(`{"id":"é"}`))}})
 	if err != nil || claim.Decision != warifu.Duplicate {
-		t.Errorf("got %v, %v", claim.Decision, err)
+		t.Errorf("a claim with the raw body's digest got %v, %v; want a duplicate", claim.Decision, err)
 	}
 }

@@ -35,14 +35,14 @@ var guides = []guide{
 	{"redis", "orders", target{adapter: "redis"}, "REDIS_URL", false},
 }
 
-// TestManualWorkers follows each broker's page. Where a page's commands need a program that the
-// tests lack, the broker's client creates the queues and sends the messages instead.
-func TestManualWorkers(t *testing.T) {
+// The test runs the marked code blocks of each broker's page in the docs. Where a page's commands
+// need a program that the tests lack, the broker's client creates the queues and sends the messages instead.
+func TestDocumentedWorkersRunAndDeduplicate(t *testing.T) {
 	t.Parallel()
 	for _, g := range guides {
 		t.Run(g.page, func(t *testing.T) {
 			t.Parallel()
-			r := newReader(t, g)
+			r := newGuideRunner(t, g)
 			r.createQueue()
 			r.tryWorker(r.goWorker)
 			if g.typescript {
@@ -55,9 +55,9 @@ func TestManualWorkers(t *testing.T) {
 	}
 }
 
-func TestManualKafkaSettings(t *testing.T) {
+func TestDocumentedKafkaCommandSetsMinInSyncReplicas(t *testing.T) {
 	t.Parallel()
-	r := newReader(t, guide{page: "broker-settings", target: target{adapter: "kafka"}, address: "KAFKA_BROKER"})
+	r := newGuideRunner(t, guide{page: "broker-settings", target: target{adapter: "kafka"}, address: "KAFKA_BROKER"})
 	topic := uniqueName()
 	createTopics(t, r.url, 1, nil, topic)
 	check(t, run(r.shell(strings.ReplaceAll(r.take("sh", "kafka-configs.sh"), "orders", topic))))
@@ -72,8 +72,8 @@ func TestManualKafkaSettings(t *testing.T) {
 	})
 }
 
-// reader follows one page.
-type reader struct {
+// guideRunner runs the marked blocks of one page.
+type guideRunner struct {
 	guide
 	t         *testing.T
 	text, url string
@@ -83,9 +83,9 @@ type reader struct {
 	send      string // the commands that send o-1, o-1 and o-2, if the tests can run them
 }
 
-func newReader(t *testing.T, g guide) *reader {
+func newGuideRunner(t *testing.T, g guide) *guideRunner {
 	t.Helper()
-	r := &reader{guide: g, t: t, url: must(adapters[g.target.adapter].server())(t).url}
+	r := &guideRunner{guide: g, t: t, url: must(adapters[g.target.adapter].server())(t).url}
 	r.text = string(must(os.ReadFile(filepath.Join(repository, "docs/build", g.page+".md")))(t))
 	r.blocks = regexp.MustCompile("(?ms)^<!-- worker -->\n```(\\w+)\n(.*?)^```$").FindAllStringSubmatch(r.text, -1)
 	r.env = []string{
@@ -99,7 +99,7 @@ func newReader(t *testing.T, g guide) *reader {
 }
 
 // take removes and returns the first marked block that contains text, or "" if there is none.
-func (r *reader) take(language, text string) string {
+func (r *guideRunner) take(language, text string) string {
 	i := slices.IndexFunc(r.blocks, func(b []string) bool { return b[1] == language && strings.Contains(b[2], text) })
 	if i < 0 {
 		return ""
@@ -110,7 +110,7 @@ func (r *reader) take(language, text string) string {
 }
 
 // replace adapts code to the test. It fails if the page no longer has the old text.
-func (r *reader) replace(code, old, replacement string) string {
+func (r *guideRunner) replace(code, old, replacement string) string {
 	r.t.Helper()
 	if !strings.Contains(code, old) {
 		r.t.Fatalf("%s.md has no marked block with %q", r.page, old)
@@ -119,7 +119,7 @@ func (r *reader) replace(code, old, replacement string) string {
 }
 
 // shell returns a command that runs script in a new directory, where it finds the brokers' programs.
-func (r *reader) shell(script string) *exec.Cmd {
+func (r *guideRunner) shell(script string) *exec.Cmd {
 	dir := r.t.TempDir()
 	quote := func(words ...string) string { return "'" + strings.Join(words, "' '") + "'" }
 	var functions strings.Builder
@@ -138,7 +138,7 @@ func (r *reader) shell(script string) *exec.Cmd {
 	return cmd
 }
 
-func (r *reader) createQueue() {
+func (r *guideRunner) createQueue() {
 	r.t.Helper()
 	r.send = r.take("sh", "for id in o-1 o-1 o-2")
 	create := r.take("sh", r.queue)
@@ -150,7 +150,7 @@ func (r *reader) createQueue() {
 }
 
 // goWorker installs, builds and runs the Go program.
-func (r *reader) goWorker(port string) *exec.Cmd {
+func (r *guideRunner) goWorker(port string) *exec.Cmd {
 	r.t.Helper()
 	program := r.replace(r.take("go", "package main"), `":8081"`, `"127.0.0.1:`+port+`"`)
 	if string(must(format.Source([]byte(program)))(r.t)) != program {
@@ -172,7 +172,7 @@ func (r *reader) goWorker(port string) *exec.Cmd {
 }
 
 // typeScriptWorker runs the program with only the SDK and the packages that the page installs.
-func (r *reader) typeScriptWorker(port string) *exec.Cmd {
+func (r *guideRunner) typeScriptWorker(port string) *exec.Cmd {
 	r.t.Helper()
 	dir, sdk := r.t.TempDir(), filepath.Join(repository, "sdk/typescript")
 	link := func(name, target string) {
@@ -193,7 +193,7 @@ func (r *reader) typeScriptWorker(port string) *exec.Cmd {
 }
 
 // tryWorker gives the worker a server of its own, because all pages use the same event IDs.
-func (r *reader) tryWorker(prepare func(healthPort string) *exec.Cmd) {
+func (r *guideRunner) tryWorker(prepare func(healthPort string) *exec.Cmd) {
 	t, port := r.t, freePort()
 	t.Helper()
 	cmd := prepare(port)
@@ -209,13 +209,13 @@ func (r *reader) tryWorker(prepare func(healthPort string) *exec.Cmd) {
 	worker.MustAwait(t, "to settle the messages", func() bool { return len(missing(want, handled())) == 0 && r.source.backlog() == 0 })
 
 	worker.MustAwaitTCP(t, "127.0.0.1:"+port)
-	health, err := http.DefaultClient.Do(must(http.NewRequestWithContext(deadline(t), http.MethodGet, "http://127.0.0.1:"+port, nil))(t))
+	health, err := http.DefaultClient.Do(must(http.NewRequestWithContext(timeoutContext(t), http.MethodGet, "http://127.0.0.1:"+port, nil))(t))
 	check(t, err)
 	check(t, health.Body.Close())
 	worker.MustSignal(t, syscall.SIGTERM)
 	code := worker.MustAwaitExit(t)
 	if got := handled(); !slices.Equal(got, want) || health.StatusCode != http.StatusOK || code != 0 {
-		t.Errorf("%s: effects %q, health status %d, exit code %d\n%s", cmd, got, health.StatusCode, code, worker.Output())
+		t.Errorf("%s: effects %q, health status %d, exit code %d; want o-1 and o-2 once, 200 and 0\n%s", cmd, got, health.StatusCode, code, worker.Output())
 	}
 	// The page must explain each warning that its own set-up causes.
 	for _, warning := range regexp.MustCompile(`unsafe consumer setting[^_]*?([A-Z]+_[A-Z_]+)`).FindAllStringSubmatch(worker.Output(), -1) {
@@ -225,14 +225,14 @@ func (r *reader) tryWorker(prepare func(healthPort string) *exec.Cmd) {
 	}
 }
 
-func (r *reader) sendDuplicate() {
+func (r *guideRunner) sendDuplicate() {
 	r.t.Helper()
 	if r.send != "" {
 		check(r.t, run(r.shell(r.send)))
 		return
 	}
 	// RabbitMQ's backlog omits held messages. With one order key, o-2 runs only after the duplicate.
-	messages := keyed("k", uniqueName(), uniqueName(), uniqueName())
+	messages := messagesWithKey("k", uniqueName(), uniqueName(), uniqueName())
 	for i, id := range []string{"o-1", "o-1", "o-2"} {
 		messages[i].Body = []byte(`{"id":"` + id + `"}`)
 		r.source.publish(r.t, messages[i])

@@ -28,9 +28,9 @@ import (
 const (
 	// shortLease is for tests that wait for a lease to expire. On a busy machine it can also expire
 	// under a healthy worker, so the other tests have longLease.
-	shortLease = 3 * time.Second
-	longLease  = 30 * time.Second
-	keys       = 10
+	shortLease    = 3 * time.Second
+	longLease     = 30 * time.Second
+	orderKeyCount = 10
 )
 
 // event is a message's body.
@@ -47,43 +47,45 @@ type event struct {
 	Padding string `json:"padding,omitempty"`
 }
 
-// scene is one queue with its workers and their ledger.
-type scene struct {
+// scenario is one queue with its worker processes. The workers append a line to a shared
+// ledger file for each delivery, grant, effect, parking and settlement.
+type scenario struct {
 	*queue
-	t        *testing.T
-	warifu   *warifuServer
-	dir      string
-	database *pgx.Conn // for the inbox
-	workers  []*subprocess.Process
-	slow     time.Duration // added to the handler time of new events
-	idSource string        // see workerConfig
-	clients  string        // see clientsEnv
-	tuning   tuning        // of the workers that start next
+	t                *testing.T
+	warifu           *warifuServer
+	dir              string
+	database         *pgx.Conn // for the inbox
+	workers          []*subprocess.Process
+	extraHandlerTime time.Duration // added to the handler time of new events
+	idSource         string        // see workerConfig
+	clients          string        // see clientsEnv
+	tuning           tuning        // of the workers that start next
 
-	events   []string          // the good ones, in the order of publication
+	events   []string          // IDs of the events that must have an effect, in the order of publication
 	messages []string          // the outbox ID of every message
 	bad      map[string]string // the dead-letter reason of each bad message
 	operator operator
 }
 
-func newScene(t *testing.T, g target, o queueOptions) *scene {
+func newScenario(t *testing.T, g target, o queueOptions) *scenario {
 	t.Helper()
-	s := &scene{queue: newQueue(t, g, o), t: t, warifu: must(sharedWarifu())(t), dir: t.TempDir(), bad: map[string]string{}}
+	s := &scenario{queue: newQueue(t, g, o), t: t, warifu: must(sharedWarifu())(t), dir: t.TempDir(), bad: map[string]string{}}
 	s.tuning = tuning{Consumer: "orders", MaxAttempts: 3}
 	s.operator = operator{Consumer: "orders", Prefix: s.name + "-"}
 	check(t, os.WriteFile(filepath.Join(s.dir, "ledger"), nil, 0o600))
 	return s
 }
 
-func (s *scene) useShortLease() { s.tuning.Consumer, s.operator.Consumer = "hold", "hold" }
+func (s *scenario) useShortLease() { s.tuning.Consumer, s.operator.Consumer = "hold", "hold" }
 
-func (s *scene) useInbox() {
+func (s *scenario) useInbox() {
 	s.database = must(pgx.Connect(s.t.Context(), testdb.Schema(s.t)))(s.t)
 	s.t.Cleanup(func() { _ = s.database.Close(context.Background()) })
 	must(s.database.Exec(s.t.Context(), must(inbox.DDL("postgres", ""))(s.t)+"CREATE TABLE effects (n serial, id text)"))(s.t)
 }
 
-func (s *scene) start(crash string) *subprocess.Process {
+// startWorker starts a worker process. If crash names a crash point, the worker kills itself there.
+func (s *scenario) startWorker(crash string) *subprocess.Process {
 	config := workerConfig{Source: s.source, Worker: strconv.Itoa(len(s.workers)), Ledger: filepath.Join(s.dir, "ledger"), Crash: crash, Tuning: s.tuning}
 	config.IDSource, config.IDPrefix = s.idSource, s.operator.Prefix
 	if s.database != nil {
@@ -110,22 +112,22 @@ func (s *scene) start(crash string) *subprocess.Process {
 	return w
 }
 
-func (s *scene) lastWorker() *subprocess.Process { return s.workers[len(s.workers)-1] }
+func (s *scenario) lastWorker() *subprocess.Process { return s.workers[len(s.workers)-1] }
 
-func (s *scene) message(key string, e event) outbox.Message {
+func (s *scenario) message(key string, e event) outbox.Message {
 	id := fmt.Sprint("m", len(s.messages))
 	s.messages = append(s.messages, id)
 	return outbox.Message{Event: outbox.Event{ID: id, Key: key, Body: must(json.Marshal(e))(s.t)}}
 }
 
-// send publishes rounds of one new event per key. Every third event is sent twice.
-func (s *scene) send(rounds int) {
+// sendRounds publishes rounds of one new event per key. Every third event is sent twice.
+func (s *scenario) sendRounds(rounds int) {
 	for range rounds {
 		var originals, duplicates []outbox.Message
-		for range keys {
+		for range orderKeyCount {
 			n := len(s.events)
 			// Handlers take different times, so only ordering keeps a key's events in order.
-			key, e := strconv.Itoa(n%keys), event{ID: fmt.Sprint(s.name, "-", n), SleepMs: n*7%30 + int(s.slow.Milliseconds())}
+			key, e := strconv.Itoa(n%orderKeyCount), event{ID: fmt.Sprint(s.name, "-", n), SleepMs: n*7%30 + int(s.extraHandlerTime.Milliseconds())}
 			s.events, originals = append(s.events, e.ID), append(originals, s.message(key, e))
 			if n%3 == 0 {
 				duplicates = append(duplicates, s.message(key, e))
@@ -136,14 +138,15 @@ func (s *scene) send(rounds int) {
 	}
 }
 
-func (s *scene) sendBad(reason consumer.Reason, e event, headers map[string]string) {
+// sendBad publishes a message that must be dead-lettered with the given reason.
+func (s *scenario) sendBad(reason consumer.Reason, e event, headers map[string]string) {
 	m := s.message("0", e)
 	m.Headers, s.bad[m.ID] = headers, string(reason)
 	s.publish(s.t, m)
 }
 
 // ledger returns the subjects of one kind of line, written by one worker or, with "", by all.
-func (s *scene) ledger(kind, worker string) (subjects []string) {
+func (s *scenario) ledger(kind, worker string) (subjects []string) {
 	if kind == "effect" && s.database != nil {
 		return must(pgx.CollectRows(must(s.database.Query(s.t.Context(), "SELECT id FROM effects ORDER BY n"))(s.t), pgx.RowTo[string]))(s.t)
 	}
@@ -159,7 +162,7 @@ func missing(want, got []string) []string {
 	return slices.DeleteFunc(slices.Clone(want), func(id string) bool { return slices.Contains(got, id) })
 }
 
-func (s *scene) await(what string, done func() bool) {
+func (s *scenario) await(what string, done func() bool) {
 	s.t.Helper()
 	if poll.UntilTrue(s.t.Context(), done) != nil {
 		s.t.Fatalf("%s: timed out waiting for %s; no effect: %v; unsettled: %v; never delivered: %v", s.target, what,
@@ -167,18 +170,18 @@ func (s *scene) await(what string, done func() bool) {
 	}
 }
 
-// drain waits until every message has settled, while an operator resolves in-doubt events.
-func (s *scene) drain() {
+// awaitSettled waits until every message has settled, while an operator resolves in-doubt events.
+func (s *scenario) awaitSettled() {
 	s.t.Helper()
-	s.drainUntil(func() bool { return true })
+	s.awaitSettledAnd(func() bool { return true })
 }
 
-// drainUntil is drain with one more condition.
-func (s *scene) drainUntil(done func() bool) {
+// awaitSettledAnd is awaitSettled with one more condition.
+func (s *scenario) awaitSettledAnd(done func() bool) {
 	s.t.Helper()
 	s.await("all messages", func() bool {
 		if last := s.lastWorker(); last.Exited() {
-			s.t.Fatalf("%s: the worker exited with code %d", s.target, last.ExitCode())
+			s.t.Fatalf("%s: the worker exited unexpectedly with code %d", s.target, last.ExitCode())
 		}
 		if len(s.ledger("parked", "")) > 0 {
 			s.operator.Warifu = s.warifu
@@ -188,43 +191,43 @@ func (s *scene) drainUntil(done func() bool) {
 	})
 }
 
-// stop checks that a worker shuts down cleanly.
-func (s *scene) stop(w *subprocess.Process) {
+// stopWorker sends SIGTERM and checks that the worker shuts down cleanly.
+func (s *scenario) stopWorker(w *subprocess.Process) {
 	s.t.Helper()
 	w.MustSignal(s.t, syscall.SIGTERM)
 	s.await("a worker to stop", w.Exited)
 	if w.ExitCode() != 0 {
-		s.t.Errorf("%s: the worker exited with code %d", s.target, w.ExitCode())
+		s.t.Errorf("%s: the worker exited with code %d, want 0", s.target, w.ExitCode())
 	}
 }
 
-// verify checks the ledger: each event had one effect, and only the bad messages were
-// dead-lettered. It returns the dead letters by outbox ID.
-func (s *scene) verify() map[string]consumer.Message {
+// verifyExactlyOnce checks the ledger: each event had one effect, and only the bad messages
+// were dead-lettered. It returns the dead letters by outbox ID.
+func (s *scenario) verifyExactlyOnce() map[string]consumer.Message {
 	s.t.Helper()
 	// A worker acknowledges a superseded parked copy. That counts as settled, although its successor still waits.
-	s.drainUntil(func() bool {
+	s.awaitSettledAnd(func() bool {
 		return len(s.ledger("parked", "")) == 0 || len(missing(s.events, s.ledger("effect", ""))) == 0
 	})
 	effects := s.ledger("effect", "")
 	if lost := missing(s.events, effects); len(lost) > 0 || len(effects) != len(s.events) {
-		s.t.Errorf("%s: %d effects of %d events; lost: %v; effects: %v", s.target, len(effects), len(s.events), lost, effects)
+		s.t.Errorf("%s: %d effects of %d events, want one each; lost: %v; effects: %v", s.target, len(effects), len(s.events), lost, effects)
 	}
 	// Parking lets later events of a key go first.
 	if s.ordered() && len(s.ledger("parked", "")) == 0 {
 		last := map[int]int{}
 		for _, id := range effects {
 			n := slices.Index(s.events, id)
-			if n < last[n%keys] {
-				s.t.Errorf("%s: event %d ran after event %d of the same key", s.target, n, last[n%keys])
+			if n < last[n%orderKeyCount] {
+				s.t.Errorf("%s: event %d ran after event %d of the same key", s.target, n, last[n%orderKeyCount])
 			}
-			last[n%keys] = n
+			last[n%orderKeyCount] = n
 		}
 	}
 	return s.verifyDeadLetters()
 }
 
-func (s *scene) verifyDeadLetters() map[string]consumer.Message {
+func (s *scenario) verifyDeadLetters() map[string]consumer.Message {
 	s.t.Helper()
 	var count int
 	s.await("the dead letters", func() bool { count = s.deadLetters(); return count >= len(s.bad) })
@@ -245,7 +248,7 @@ func fetch(t *testing.T, s source, n int) (messages []consumer.Message) {
 	if n == 0 {
 		return nil
 	}
-	ctx := deadline(t)
+	ctx := timeoutContext(t)
 	session := must(openBroker(t, s).Connect(ctx, consumer.Subscription{MaxInFlight: n}))(t)
 	defer func() { check(t, session.Close(ctx)) }()
 	for len(messages) < n {
@@ -258,7 +261,7 @@ func fetch(t *testing.T, s source, n int) (messages []consumer.Message) {
 	return messages
 }
 
-func deadline(t testing.TB) context.Context {
+func timeoutContext(t testing.TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), poll.Timeout)
 	t.Cleanup(cancel)

@@ -15,7 +15,7 @@ import (
 )
 
 // sendFaulty publishes n events that must become dead letters, each with its own key. It returns their IDs.
-func (s *scene) sendFaulty(n int, reason consumer.Reason, e event) (ids []string) {
+func (s *scenario) sendFaulty(n int, reason consumer.Reason, e event) (ids []string) {
 	var messages []outbox.Message
 	for range n {
 		e.ID = fmt.Sprint(s.name, "-bad", len(s.messages))
@@ -26,15 +26,15 @@ func (s *scene) sendFaulty(n int, reason consumer.Reason, e event) (ids []string
 	return ids
 }
 
-func (s *scene) awaitEffects() {
+func (s *scenario) awaitEffects() {
 	s.t.Helper()
 	s.await("the healthy events", func() bool { return len(missing(s.events, s.ledger("effect", ""))) == 0 })
 }
 
 // An outage and a run of poison messages look alike, but only the second may end in dead letters.
-func TestHandlerOutageThenPoison(t *testing.T) {
-	each(t, loopTargets(), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{deliveryLimit: 5, ackTimeout: 10 * time.Second})
+func TestPoisonIsDeadLetteredButAHandlerOutageIsNot(t *testing.T) {
+	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{deliveryLimit: 5, ackTimeout: 10 * time.Second})
 		s.tuning.Outage, s.tuning.MaxAttempts = filepath.Join(s.dir, "outage"), 5
 		outage := func(kind string, failures int, begin func()) {
 			failures += len(s.ledger("failed", ""))
@@ -42,23 +42,23 @@ func TestHandlerOutageThenPoison(t *testing.T) {
 			begin()
 			s.await("the failures", func() bool { return len(s.ledger("failed", "")) > failures })
 			check(t, os.Remove(s.tuning.Outage))
-			s.drain()
+			s.awaitSettled()
 		}
-		outage("retryable", keys*s.tuning.MaxAttempts, func() { s.send(2); s.start("") })
+		outage("retryable", orderKeyCount*s.tuning.MaxAttempts, func() { s.sendRounds(2); s.startWorker("") })
 		outage("unavailable", s.tuning.MaxAttempts, func() { // too few events to look like an outage
 			s.events = append(s.events, s.name+"-lone")
 			s.publish(t, s.message("0", event{ID: s.name + "-lone"}))
 		})
 		poison := s.sendFaulty(concurrency+4, consumer.ReasonHandlerFailed, event{Poison: true})
 		s.await("the poison", func() bool { return len(missing(poison, s.ledger("granted", ""))) == 0 })
-		s.send(1)
-		s.verify()
+		s.sendRounds(1)
+		s.verifyExactlyOnce()
 		s.wantLogLine("dead-lettered", poison[0], "position")
 	})
 }
 
 // wantLogLine waits for a line of the last worker that has all the parts.
-func (s *scene) wantLogLine(parts ...string) {
+func (s *scenario) wantLogLine(parts ...string) {
 	s.t.Helper()
 	s.await(fmt.Sprint("a log line with ", parts), func() bool {
 		log := s.lastWorker().Output()
@@ -69,12 +69,13 @@ func (s *scene) wantLogLine(parts ...string) {
 	})
 }
 
+// A supervisor restarts a worker whose ID source is wrong, more often than the delivery limit.
 // TestEveryIDMissingStopsTheWorker covers the brokers that have no delivery limit.
-func TestWrongIDUnderASupervisor(t *testing.T) {
+func TestRestartLoopWithAWrongIDSourceLosesNoMessage(t *testing.T) {
 	const deliveryLimit = 5
-	each(t, targetsWhere(func(g target) bool { return g.variant == "quorum" || g.adapter == "jetstream" || g.adapter == "sqs" }), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 5 * time.Second})
-		s.send(2)
+	forEachTarget(t, targetsWhere(func(g target) bool { return g.variant == "quorum" || g.adapter == "jetstream" || g.adapter == "sqs" }), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{deliveryLimit: deliveryLimit, ackTimeout: 5 * time.Second})
+		s.sendRounds(2)
 		s.idSource = "wrong"
 		for range deliveryLimit + 1 {
 			s.wantConfigError()
@@ -83,47 +84,47 @@ func TestWrongIDUnderASupervisor(t *testing.T) {
 			t.Fatalf("the adapter never reported a count near the limit: %v", counts)
 		}
 		s.idSource = ""
-		s.start("")
-		s.verify()
+		s.startWorker("")
+		s.verifyExactlyOnce()
 	})
 }
 
 // More handlers hang than there are slots, and they ignore their cancellation.
-func TestHungHandlers(t *testing.T) {
-	each(t, loopTargets(), func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
+func TestHungHandlersTimeOutAndDoNotBlockTheWorker(t *testing.T) {
+	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: 10 * time.Second})
 		s.tuning = tuning{Consumer: "regrant", MaxAttempts: 2, DrainTimeout: 100 * time.Millisecond}
 		hung := s.sendFaulty(1, consumer.ReasonHandlerFailed, event{Fault: "hang"})
-		w := s.start("")
+		w := s.startWorker("")
 		s.await("a hung handler", func() bool { return len(s.ledger("hang", "")) > 0 })
-		s.stop(w)
+		s.stopWorker(w)
 
 		s.tuning.HandlerTimeout = time.Second
 		hung = append(hung, s.sendFaulty(concurrency, consumer.ReasonHandlerFailed, event{Fault: "hang"})...)
-		w = s.start("")
+		w = s.startWorker("")
 		s.await("every handler to hang", func() bool { return len(missing(hung, s.ledger("hang", "1"))) == 0 })
 		s.sendUntilSettled()
-		s.verify()
-		s.stop(w)
+		s.verifyExactlyOnce()
+		s.stopWorker(w)
 	})
 }
 
 // sendUntilSettled keeps healthy events coming, so that the failures do not look like an outage.
-func (s *scene) sendUntilSettled() {
+func (s *scenario) sendUntilSettled() {
 	s.t.Helper()
 	pending := slices.Clone(s.messages)
 	s.await("the bad messages", func() bool {
 		if n := len(s.events); len(s.ledger("effect", "")) >= n {
 			s.events = append(s.events, fmt.Sprint(s.name, "-", n))
-			s.publish(s.t, s.message(strconv.Itoa(n%keys), event{ID: s.events[n]}))
+			s.publish(s.t, s.message(strconv.Itoa(n%orderKeyCount), event{ID: s.events[n]}))
 		}
 		return len(missing(pending, s.ledger("settled", ""))) == 0
 	})
 }
 
 func TestFailingKeyDelaysOnlyItself(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{ackTimeout: 10 * time.Second})
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{ackTimeout: 10 * time.Second})
 		s.tuning.MaxAttempts = 1000
 		s.publish(t, s.message("stuck", event{ID: s.name + "-poison", Poison: true}))
 		var followers []string
@@ -131,53 +132,53 @@ func TestFailingKeyDelaysOnlyItself(t *testing.T) {
 			followers = append(followers, fmt.Sprint(s.name, "-follower", i))
 			s.publish(t, s.message("stuck", event{ID: followers[i]}))
 		}
-		w := s.start("")
+		w := s.startWorker("")
 		s.await("the failure", func() bool { return len(s.ledger("granted", "")) > 0 })
-		s.send(2)
+		s.sendRounds(2)
 		s.awaitEffects()
 		if waiting := missing(followers, s.ledger("effect", "")); len(waiting) != len(followers) {
-			t.Errorf("only %v waited for their key", waiting)
+			t.Errorf("only %v waited for the failing event of their key, want all 20", waiting)
 		}
-		s.stop(w)
+		s.stopWorker(w)
 		s.await("the key's messages to return", func() bool { return s.backlog() > len(followers) })
 	})
 }
 
-func TestMessageKillsAServiceWorker(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestMessageThatCrashesAServiceWorkerIsDeadLettered(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.tuning.Consumer = "regrant"
 		s.superviseCrashes()
 		// REGRANT repeats the effects that the first crash interrupted. Later crashes run alone.
 		if repeats := len(s.ledger("effect", "")) - len(s.events); repeats >= concurrency {
-			t.Errorf("%d effects were repeated", repeats)
+			t.Errorf("%d effects were repeated, want fewer than the worker's concurrency", repeats)
 		}
 		s.awaitEffects()
 		s.verifyDeadLetters()
 	})
 }
 
-func TestMessageKillsAnInboxWorker(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
+func TestMessageThatCrashesAnInboxWorkerIsDeadLettered(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
 		s.useInbox()
 		s.superviseCrashes()
-		s.verify()
+		s.verifyExactlyOnce()
 	})
 }
 
-func (s *scene) superviseCrashes() {
+func (s *scenario) superviseCrashes() {
 	const crashesMax = 8
-	s.send(1)
+	s.sendRounds(1)
 	s.sendFaulty(1, consumer.ReasonCrashed, event{Fault: "crash"})
-	s.send(1)
-	w := s.start("")
+	s.sendRounds(1)
+	w := s.startWorker("")
 	s.await("all messages", func() bool {
 		if w.Exited() {
 			if w.ExitCode() != -1 || len(s.workers) > crashesMax {
-				s.t.Fatalf("worker %d exited with code %d", len(s.workers), w.ExitCode())
+				s.t.Fatalf("worker %d exited with code %d, want only kills and at most 8 of them", len(s.workers), w.ExitCode())
 			}
-			w = s.start("")
+			w = s.startWorker("")
 		}
 		return len(missing(s.messages, s.ledger("settled", ""))) == 0
 	})
@@ -187,20 +188,20 @@ func (s *scene) superviseCrashes() {
 }
 
 // Without Skip, these leading messages would stop the worker.
-func TestSkip(t *testing.T) {
-	each(t, targets, func(t *testing.T, g target) {
-		s := newScene(t, g, queueOptions{})
-		for i := range keys {
+func TestSkippedMessagesAreAcknowledgedWithoutRunning(t *testing.T) {
+	forEachTarget(t, targets, func(t *testing.T, g target) {
+		s := newScenario(t, g, queueOptions{})
+		for i := range orderKeyCount {
 			m := s.message(strconv.Itoa(i), event{})
 			if m.Headers = map[string]string{"skip": "yes"}; g.adapter == "kafka" {
 				m.Body = nil // a tombstone
 			}
 			s.publish(t, m)
 		}
-		s.start("")
-		s.drain()
-		s.send(1)
-		s.verify()
+		s.startWorker("")
+		s.awaitSettled()
+		s.sendRounds(1)
+		s.verifyExactlyOnce()
 		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
 	})
 }
