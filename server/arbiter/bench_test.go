@@ -85,7 +85,7 @@ func benchRequests(n int) []claim.Request {
 	return reqs
 }
 
-// BenchmarkArbiterBatch measures the cost per item of full batches.
+// This measures the cost per item of full batches.
 func BenchmarkArbiterBatch(b *testing.B) {
 	for _, callers := range []int{1, 2, 4} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
@@ -109,7 +109,7 @@ func BenchmarkArbiterBatch(b *testing.B) {
 	}
 }
 
-// BenchmarkArbiterJoined measures the cost per item when calls of 50 items share batches.
+// This measures the cost per item when calls of 50 items share batches.
 func BenchmarkArbiterJoined(b *testing.B) {
 	a := singleSenderArbiter(b)
 	b.ReportAllocs()
@@ -129,7 +129,7 @@ func BenchmarkArbiterJoined(b *testing.B) {
 	reportBatchSize(b, a.Stats().Claims)
 }
 
-// BenchmarkArbiterUnary measures the cost of a single claim. With a slow commit,
+// This measures the cost of a single claim. With a slow commit,
 // concurrent callers share store calls.
 func BenchmarkArbiterUnary(b *testing.B) {
 	for _, commit := range []time.Duration{0, time.Millisecond} {
@@ -165,7 +165,7 @@ func runUnaryClaims(b *testing.B, a *Arbiter, callers int) {
 	b.StopTimer()
 }
 
-// BenchmarkArbiterTransition measures the cost per item of full batches of completions.
+// This measures the cost per item of full batches of completions.
 func BenchmarkArbiterTransition(b *testing.B) {
 	a := singleSenderArbiter(b)
 	ts := make([]claim.Transition, claim.BatchItemsMax)

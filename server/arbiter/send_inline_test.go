@@ -74,7 +74,7 @@ func TestInlineCallersGetOneGrantPerKey(t *testing.T) {
 			for n := range events {
 				got := r.ClaimOne(storage.AllowInline(t.Context()), claimRequest(fmt.Sprint(n), caller))
 				if got.Err != nil {
-					t.Error(got.Err)
+					t.Errorf("the claim failed: %v", got.Err)
 				} else if got.Decision == claim.Granted {
 					grants.Add(1)
 				}

@@ -20,7 +20,7 @@ func (l *counterLimiter) enter() bool {
 	return true
 }
 
-// BenchmarkAdmit measures one call through the limiter, including its clock reads,
+// This measures one call through the limiter, including its clock reads,
 // and compares it with a bare counter. Calls do not compete for slots.
 func BenchmarkAdmit(b *testing.B) {
 	b.Run("serial", func(b *testing.B) {

@@ -47,7 +47,7 @@ func benchResponse() *warifuv1.BatchClaimResponse {
 	return m
 }
 
-// BenchmarkCodec compares the server's codec with Connect's standard one on a batch of 128.
+// This compares the server's codec with Connect's standard one on a batch of 128.
 func BenchmarkCodec(b *testing.B) {
 	request, response := benchRequest(), benchResponse()
 	encoded, err := proto.Marshal(request)

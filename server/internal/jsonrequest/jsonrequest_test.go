@@ -153,7 +153,7 @@ func checkEnum(t *testing.T, m protoreflect.MessageType, f *field) {
 const claimJSON = `{"consumer":"billing","eventId":"order-1001","attemptId":"0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01",` +
 	`"digests":[{"scheme":"sha256/v1","value":"cmVzZXJ2ZWQgMw=="}],"eventTime":"2027-01-01T00:00:00Z","onUnavailable":"ON_UNAVAILABLE_FAIL_OPEN"}`
 
-// FuzzUnmarshal compares the scanner with encoding/json and the result with protojson.
+// The scanner must agree with encoding/json, and the result with protojson.
 func FuzzUnmarshal(f *testing.F) {
 	for _, seed := range []string{claimJSON, claimJSON[:40], `{"x":{"y":["\\",{}]},"record":{"outcome":"rejected"}}`, `{"a"`, `[]`, `{"x":}`, `{}{}`} {
 		f.Add([]byte(seed))

@@ -569,7 +569,7 @@ func BenchmarkAdd(b *testing.B) {
 	})
 }
 
-// BenchmarkReport reads the most steps that a report can have.
+// The report has the most steps that a report can have.
 func BenchmarkReport(b *testing.B) {
 	for _, consumers := range []int{10, 200} {
 		b.Run(fmt.Sprint(consumers, " consumers"), func(b *testing.B) {

@@ -33,7 +33,7 @@ func connectArtemis(t testing.TB) *artemis {
 
 func amqp10Session(t testing.TB, url string) *goamqp.Session {
 	t.Helper()
-	conn := must(amqp10URL(url)(deadline(t)))(t)
+	conn := must(amqp10URL(url)(timeoutContext(t)))(t)
 	t.Cleanup(func() { _ = conn.Close() })
 	return must(conn.NewSession(timeoutContext(t), nil))(t)
 }

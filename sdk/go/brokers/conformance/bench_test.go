@@ -102,7 +102,7 @@ func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded
 	return rate
 }
 
-// BenchmarkThroughput alternates the two consumers and reports the median rates.
+// Runs with and without deduplication alternate. The result is the median rate of each.
 func BenchmarkThroughput(b *testing.B) {
 	for _, g := range benchTargets {
 		b.Run(g.adapter, func(b *testing.B) {
@@ -121,7 +121,7 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory compares the consumer's live heap behind a backlog and one ten times as
+// This compares the consumer's live heap behind a backlog and one ten times as
 // long. It measures while all handlers are blocked, so every buffer has filled.
 func BenchmarkMemory(b *testing.B) {
 	liveHeap := func() float64 {

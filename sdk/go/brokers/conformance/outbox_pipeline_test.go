@@ -70,7 +70,7 @@ func TestOutboxToInboxAppliesEventsOnceInOrderThroughAnOutage(t *testing.T) {
 	})
 }
 
-// BenchmarkOutboxMemory compares the live heap of the relay and the loop behind a backlog and
+// This compares the live heap of the relay and the loop behind a backlog and
 // one ten times as long. The backlog waits behind a hung handler, a poison event and a parked
 // event. The smaller one already exceeds the number of messages that the loop may hold.
 func BenchmarkOutboxMemory(b *testing.B) {
