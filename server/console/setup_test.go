@@ -47,7 +47,7 @@ var scopesByKeyName = map[string]tenant.Scope{
 	"claimer": tenant.ScopeClaim,
 	"viewer":  tenant.ScopeRead,
 	"decider": tenant.ScopeResolve,
-	// The default scopes of a new key.
+	// The scopes that a new team member typically gets.
 	"operator": tenant.ScopeClaim | tenant.ScopeRead | tenant.ScopeResolve,
 	"owner":    tenant.ScopeRead | tenant.ScopeResolve | tenant.ScopeAdminTenant,
 }

@@ -79,8 +79,8 @@ func (s *scenario) verifyOrderPerKey(killed ...string) {
 		if mayRepeat[id] < 0 {
 			s.t.Errorf("the effect of %s was repeated", id)
 		}
-		if n < latest[keyOf(id)] && (s.adapter != "%s ran after the later event %s of the same key" || s.ordered()) {
-			s.t.Errorf("%s ran after %s", id, s.events[latest[keyOf(id)]])
+		if n < latest[keyOf(id)] && (s.adapter != "sqs" || s.ordered()) {
+			s.t.Errorf("%s ran after the later event %s of the same key", id, s.events[latest[keyOf(id)]])
 		}
 		seen[id], latest[keyOf(id)] = true, n
 	}
