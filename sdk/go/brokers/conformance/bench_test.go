@@ -90,10 +90,10 @@ func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded
 		Name: "bench", Broker: q.broker(b), Handler: handler, Concurrency: benchInFlight, Logger: slog.New(slog.NewTextHandler(b.Output(), &slog.HandlerOptions{Level: slog.LevelError})),
 		ID: func(m *consumer.Message) (string, error) { once.Do(func() { start = time.Now() }); return id(m) },
 	}))(b)
-	defer background(b, c.Run)()
-	for ctx := deadline(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
+	defer runInBackground(b, c.Run)()
+	for ctx := timeoutContext(b); c.Stats().Received-c.Stats().InFlight < int64(n); time.Sleep(2 * time.Millisecond) {
 		if ctx.Err() != nil {
-			b.Fatalf("stalled: %+v", c.Stats())
+			b.Fatalf("the consumer stalled: stats = %+v", c.Stats())
 		}
 	}
 	once.Do(func() { start = time.Now() }) // for n = 0
@@ -102,7 +102,7 @@ func consumeSome(b *testing.B, q *queue, handler consumer.Handler, n int, loaded
 	return rate
 }
 
-// BenchmarkThroughput alternates the two consumers and reports the median rates.
+// Runs with and without deduplication alternate. The result is the median rate of each.
 func BenchmarkThroughput(b *testing.B) {
 	for _, g := range benchTargets {
 		b.Run(g.adapter, func(b *testing.B) {
@@ -121,7 +121,7 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory compares the consumer's live heap behind a backlog and one ten times as
+// This compares the consumer's live heap behind a backlog and one ten times as
 // long. It measures while all handlers are blocked, so every buffer has filled.
 func BenchmarkMemory(b *testing.B) {
 	liveHeap := func() float64 {
