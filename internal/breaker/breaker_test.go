@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func setup(t *testing.T) *Breaker {
+func newBreaker(t *testing.T) *Breaker {
 	t.Helper()
 	b, err := New(Config{Clock: time.Now})
 	if err != nil {
@@ -21,8 +21,8 @@ func setup(t *testing.T) *Breaker {
 	return b
 }
 
-// silence makes trips that take a second and are not answered, until it opens.
-func silence(b *Breaker) {
+// failUntilOpen makes round trips that time out after a second, until the breaker opens.
+func failUntilOpen(b *Breaker) {
 	for !b.Away() {
 		trip := b.Begin(1)
 		time.Sleep(time.Second)
@@ -30,27 +30,27 @@ func silence(b *Breaker) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestNewRequiresAClock(t *testing.T) {
 	t.Parallel()
 	if _, err := New(Config{}); err == nil {
-		t.Error("a breaker without a clock is made")
+		t.Error("New accepted a config without a clock")
 	}
 }
 
-func TestStates(t *testing.T) {
+func TestEachStateHasADistinctName(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	for s := range State(States) {
 		seen[s.String()] = true
 	}
 	if len(seen) != States {
-		t.Errorf("the states are called %v", seen)
+		t.Errorf("state names = %v, want %d distinct names", seen, States)
 	}
 }
 
-// TestEnds: what a trip that is over says of the other side, while the breaker is
-// closed and while it is open.
-func TestEnds(t *testing.T) {
+// Unanswered (silent) round trips open a closed breaker, and an answered one closes an
+// open breaker. A round trip that its caller abandoned (left) does neither.
+func TestRoundTripOutcomeOpensOrClosesTheBreaker(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		end           func(RoundTrip)
@@ -67,26 +67,26 @@ func TestEnds(t *testing.T) {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					b := setup(t)
+					b := newBreaker(t)
 					for range 2 {
 						trip := begin(b)
 						time.Sleep(time.Second)
 						row.end(trip)
 					}
 					if b.Away() != row.opens || b.Opened() > 0 != row.opens || b.State() == Closed == row.opens {
-						t.Errorf("it is %v, opened %d times", b.State(), b.Opened())
+						t.Errorf("after two round trips: state %v, opened %d times; want open = %v", b.State(), b.Opened(), row.opens)
 					}
-					silence(b)
+					failUntilOpen(b)
 					time.Sleep(probeIntervalMax)
 					trip := begin(b)
 					if trip.Refused() {
-						t.Fatal("it is refused")
+						t.Fatal("the round trip was refused although a probe was due")
 					}
 					if row.end(trip); b.Away() == row.closes {
-						t.Errorf("then it is %v", b.State())
+						t.Errorf("after the probe: state %v, want closed = %v", b.State(), row.closes)
 					}
 					if b.Opened() != 1 {
-						t.Errorf("it opened %d times", b.Opened())
+						t.Errorf("opened %d times, want 1", b.Opened())
 					}
 				})
 			})
@@ -94,52 +94,52 @@ func TestEnds(t *testing.T) {
 	}
 }
 
-// TestGates: while it is open neither gate lets claims through but for a probe, and
-// what is refused is counted by its claims.
-func TestGates(t *testing.T) {
+// Admit guards the queue and Begin guards the round trip. Both take a number of claims,
+// and Refused counts claims, not calls.
+func TestOpenBreakerRefusesEverythingButProbes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := setup(t)
+		b := newBreaker(t)
 		if p := b.Admit(1); p != (Pass{}) {
-			t.Errorf("closed: %+v", p)
+			t.Errorf("closed breaker: Admit = %+v, want the zero Pass", p)
 		}
-		silence(b)
+		failUntilOpen(b)
 		if p := b.Admit(3); !p.Refused || p.After <= 0 || p.Probe {
-			t.Errorf("open: %+v", p)
+			t.Errorf("open breaker: Admit = %+v, want a refusal with a retry delay", p)
 		}
 		if !b.Begin(4).Refused() || b.Refused() != 7 {
-			t.Errorf("what was queued is sent; %d claims were refused", b.Refused())
+			t.Errorf("open breaker: %d claims refused, want 7 (3 by Admit and 4 by Begin)", b.Refused())
 		}
 		time.Sleep(probeIntervalMax)
 		if p := b.Admit(1); p.Refused || !p.Probe || b.State() != HalfOpen {
-			t.Errorf("when a probe is due: %+v, %v", p, b.State())
+			t.Errorf("probe due: Admit = %+v in state %v, want a probe in the half-open state", p, b.State())
 		}
 		first := b.Begin(1)
 		if first.Refused() || first.Limit() != 0 || !b.Begin(1).Refused() {
-			t.Error("there is not one trip for the probe, as long as it takes")
+			t.Error("want exactly one round trip for the first probe, with no time limit")
 		}
 		time.Sleep(probeIntervalMax)
 		b.Admit(1)
 		second := b.Begin(1)
 		if second.Refused() || second.Limit() != probeTimeout {
-			t.Errorf("the second probe may take %v while the first one hangs", second.Limit())
+			t.Errorf("second probe while the first hangs: refused %v, limit %v; want it sent with limit %v", second.Refused(), second.Limit(), probeTimeout)
 		}
 		first.Silent()
 		second.Left()
 		if b.State() != Open {
-			t.Errorf("without probes it is %v", b.State())
+			t.Errorf("state after both probes ended = %v, want open", b.State())
 		}
 	})
 }
 
-// TestRacingClaims: of a thousand that come at once to an open breaker as many
-// trips are made as probes are due, and all others are told when to come back.
-func TestRacingClaims(t *testing.T) {
+// Every 100 ms for 2 s, 1,000 claims arrive at once. Each one that is not a probe must
+// be refused with a retry delay.
+func TestConcurrentClaimsSendOnlyTheProbesThatAreDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := setup(t)
-		silence(b)
-		var told, sent atomic.Int64
+		b := newBreaker(t)
+		failUntilOpen(b)
+		var refusedWithDelay, sent atomic.Int64
 		var racing sync.WaitGroup
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
@@ -147,7 +147,7 @@ func TestRacingClaims(t *testing.T) {
 				racing.Go(func() {
 					p := b.Admit(1)
 					if p.Refused && p.After > 0 && p.After <= 3*probeIntervalMax/2 {
-						told.Add(1)
+						refusedWithDelay.Add(1)
 					}
 					if p.Refused {
 						return
@@ -162,11 +162,11 @@ func TestRacingClaims(t *testing.T) {
 			synctest.Wait()
 		}
 		racing.Wait()
-		if told.Load()+sent.Load() != 20_000 || sent.Load() < 3 || sent.Load() > 6 {
-			t.Errorf("in 2 s %d of 20000 claims were sent, and %d told when to come back", sent.Load(), told.Load())
+		if refusedWithDelay.Load()+sent.Load() != 20_000 || sent.Load() < 3 || sent.Load() > 6 {
+			t.Errorf("of 20000 claims, %d were sent and %d refused with a delay; want 3 to 6 sent and the rest refused", sent.Load(), refusedWithDelay.Load())
 		}
-		if b.Refused() != told.Load() {
-			t.Errorf("%d refusals are counted", b.Refused())
+		if b.Refused() != refusedWithDelay.Load() {
+			t.Errorf("Refused() = %d, want %d", b.Refused(), refusedWithDelay.Load())
 		}
 	})
 }
@@ -176,8 +176,8 @@ func TestSequentialCallerIsRefusedBetweenSlowProbes(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []time.Duration{probeIntervalMax, 5 * time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
-			b := setup(t)
-			silence(b)
+			b := newBreaker(t)
+			failUntilOpen(b)
 			time.Sleep(probeIntervalMax)
 			for i := range 10 {
 				if !b.Admit(1).Probe {
@@ -196,7 +196,8 @@ func TestSequentialCallerIsRefusedBetweenSlowProbes(t *testing.T) {
 	}
 }
 
-// Any other failure must leave the schedule alone, or it would delay recovery.
+// Only the slow failure of the newest probe postpones the next one. If other failures
+// did, they would delay recovery.
 func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -204,7 +205,7 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		silence(b)
+		failUntilOpen(b)
 		time.Sleep(probeIntervalMax)
 		probeAfter := func(failure string) RoundTrip {
 			t.Helper()
@@ -227,8 +228,7 @@ func TestOtherFailuresDoNotPostponeProbe(t *testing.T) {
 	})
 }
 
-// BenchmarkClosed is what a trip pays while all is well.
-func BenchmarkClosed(b *testing.B) {
+func BenchmarkRoundTripThroughClosedBreaker(b *testing.B) {
 	br, err := New(Config{Clock: time.Now})
 	if err != nil {
 		b.Fatal(err)
@@ -242,7 +242,8 @@ func BenchmarkClosed(b *testing.B) {
 	})
 }
 
-func TestClientForgetsAnOutageThatItHasStoppedWatching(t *testing.T) {
+// Clients set Confirm. After a long idle period, their evidence of an outage is stale.
+func TestIdleBreakerClosesOnlyWithConfirm(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		confirm, closes bool
@@ -253,10 +254,10 @@ func TestClientForgetsAnOutageThatItHasStoppedWatching(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			silence(b)
+			failUntilOpen(b)
 			time.Sleep(c.idle)
 			if first, second := b.Admit(1), b.Admit(1); first.Refused || second.Refused == c.closes || b.Tripped() == c.closes {
-				t.Errorf("%+v: admitted %+v and %+v", c, first, second)
+				t.Errorf("%+v: Admit = %+v, then %+v; want the first admitted, and the second only if the breaker closes", c, first, second)
 			}
 		})
 	}

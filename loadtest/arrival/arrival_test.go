@@ -11,84 +11,81 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// seeded is another seed each time, which is told.
-func seeded(t *testing.T) uint64 {
+// randomSeed returns a new seed for each run, and logs it.
+func randomSeed(t *testing.T) uint64 {
 	t.Helper()
 	return testseed.New(t)
 }
 
-// TestPoisson: counts of equal times have a mean and a variance of rate × time, and
-// pauses are exponential (Kolmogorov-Smirnov). The bounds are missed by chance in
-// fewer than one of a million runs.
-func TestPoisson(t *testing.T) {
+// Counts per window must have a mean and a variance of rate × window, and the gaps must
+// be exponential (Kolmogorov-Smirnov). The bounds fail by chance less than once in a
+// million runs.
+func TestPoissonScheduleHasPoissonStatistics(t *testing.T) {
 	t.Parallel()
 	const rate, windows = 1000.0, 400
 	const window = 50 * time.Millisecond
-	s := arrival.NewSchedule(rate, scenario.ArrivalsPoisson, seeded(t))
+	s := arrival.NewSchedule(rate, scenario.ArrivalsPoisson, randomSeed(t))
 	counts := make([]float64, windows)
-	var pauses []float64
+	var gaps []float64
 	last := time.Duration(0)
 	for s.Peek() < windows*window {
 		counts[s.Peek()/window]++
-		pauses = append(pauses, (s.Peek() - last).Seconds())
+		gaps = append(gaps, (s.Peek() - last).Seconds())
 		last = s.Peek()
 		s.Take()
 	}
-	mean, square := 0.0, 0.0
+	mean, variance := 0.0, 0.0
 	for _, n := range counts {
 		mean += n / windows
 	}
 	for _, n := range counts {
-		square += (n - mean) * (n - mean) / (windows - 1)
+		variance += (n - mean) * (n - mean) / (windows - 1)
 	}
 	want := rate * window.Seconds()
 	if math.Abs(mean-want) > 5.5*math.Sqrt(want/windows) {
 		t.Errorf("%v arrivals in %v on average, want %v", mean, window, want)
 	}
-	if ratio := square / mean; math.Abs(ratio-1) > 5.5*math.Sqrt(2.0/windows) {
+	if ratio := variance / mean; math.Abs(ratio-1) > 5.5*math.Sqrt(2.0/windows) {
 		t.Errorf("variance is %v of the mean, want 1", ratio)
 	}
-	if d := distance(pauses, func(x float64) float64 { return 1 - math.Exp(-rate*x) }); d > 2.7/math.Sqrt(float64(len(pauses))) {
-		t.Errorf("pauses are %v away from exponential ones", d)
+	if d := ksDistance(gaps, func(x float64) float64 { return 1 - math.Exp(-rate*x) }); d > 2.7/math.Sqrt(float64(len(gaps))) {
+		t.Errorf("KS distance of the gaps from an exponential distribution = %v, want at most 2.7/sqrt(n)", d)
 	}
 }
 
-// distance is the largest between what was found and a distribution.
-func distance(found []float64, cdf func(float64) float64) float64 {
+// ksDistance returns the Kolmogorov-Smirnov distance between samples and a distribution.
+func ksDistance(samples []float64, cdf func(float64) float64) float64 {
 	const bins = 200
 	counts := make([]float64, bins+1)
-	for _, x := range found {
+	for _, x := range samples {
 		counts[min(bins, int(cdf(x)*bins))]++
 	}
 	most, below := 0.0, 0.0
 	for i := range bins {
-		below += counts[i] / float64(len(found))
+		below += counts[i] / float64(len(samples))
 		most = max(most, math.Abs(below-float64(i+1)/bins))
 	}
 	return most
 }
 
-// TestEven: an arrival is where it belongs, however many came before.
-func TestEven(t *testing.T) {
+func TestEvenScheduleDoesNotDrift(t *testing.T) {
 	t.Parallel()
 	s := arrival.NewSchedule(3, scenario.ArrivalsEven, 1)
 	for n := int64(1); n <= 300_000; n++ {
 		if n%3 == 0 && s.Peek() != time.Duration(n/3)*time.Second {
-			t.Fatalf("arrival %d is due at %v", n, s.Peek())
+			t.Fatalf("arrival %d is due at %v, want %ds", n, s.Peek(), n/3)
 		}
 		s.Take()
 	}
 }
 
-// TestScheduleIsItsSeed: it has nothing to follow but its seed, and another seed is
-// another schedule.
-func TestScheduleIsItsSeed(t *testing.T) {
+func TestSeedDeterminesTheSchedule(t *testing.T) {
 	t.Parallel()
 	a, b, c := arrival.NewSchedule(10, scenario.ArrivalsPoisson, 7), arrival.NewSchedule(10, scenario.ArrivalsPoisson, 7), arrival.NewSchedule(10, scenario.ArrivalsPoisson, 8)
 	same := 0
 	for range 100 {
 		if a.Peek() != b.Peek() {
-			t.Fatal("one seed, two schedules")
+			t.Fatal("two schedules with the same seed differ")
 		}
 		if a.Peek() == c.Peek() {
 			same++
@@ -98,46 +95,46 @@ func TestScheduleIsItsSeed(t *testing.T) {
 		c.Take()
 	}
 	if same > 0 {
-		t.Errorf("two seeds agree %d times", same)
+		t.Errorf("schedules with different seeds share %d arrival times, want 0", same)
 	}
 }
 
-// TestDuplicates: their share is as asked, none is older than the lag, and their
-// ages are uniform within it.
-func TestDuplicates(t *testing.T) {
+// Draw.Next returns an event's number. New events are numbered in order, so a lower
+// number is a duplicate.
+func TestDuplicatesHaveTheGivenShareAndUniformAgesWithinTheLag(t *testing.T) {
 	t.Parallel()
 	const lag, arrivals, every = time.Second, 100_000, time.Millisecond
-	d := arrival.NewDraw(&scenario.Stream{Keys: scenario.KeysFresh, Duplicates: scenario.Duplicates{Share: 0.4, Lag: lag}}, seeded(t))
-	var born []time.Duration
+	d := arrival.NewDraw(&scenario.Stream{Keys: scenario.KeysFresh, Duplicates: scenario.Duplicates{Share: 0.4, Lag: lag}}, randomSeed(t))
+	var firstSeen []time.Duration
 	var ages []float64
 	for i := range arrivals {
 		at := time.Duration(i) * every
 		switch n := d.Next(at); {
-		case n == uint64(len(born)):
-			born = append(born, at)
-		case n > uint64(len(born)):
-			t.Fatalf("event %d came before event %d", n, len(born))
+		case n == uint64(len(firstSeen)):
+			firstSeen = append(firstSeen, at)
+		case n > uint64(len(firstSeen)):
+			t.Fatalf("event %d came before event %d", n, len(firstSeen))
 		default:
-			age := at - born[n]
+			age := at - firstSeen[n]
 			if age > lag || age < 0 {
-				t.Fatalf("event %d came again after %v", n, age)
+				t.Fatalf("event %d was repeated after %v, want within %v", n, age, lag)
 			}
-			if at > lag { // before, none can be as old
+			if at > lag { // earlier ages cannot span the whole lag
 				ages = append(ages, age.Seconds())
 			}
 		}
 	}
-	share := 1 - float64(len(born))/arrivals
+	share := 1 - float64(len(firstSeen))/arrivals
 	if math.Abs(share-0.4) > 5.5*math.Sqrt(0.24/arrivals) {
-		t.Errorf("a share of %v", share)
+		t.Errorf("share of duplicates = %v, want 0.4", share)
 	}
-	if far := distance(ages, func(x float64) float64 { return x / lag.Seconds() }); far > 0.02 {
-		t.Errorf("ages are %v away from uniform ones", far)
+	if far := ksDistance(ages, func(x float64) float64 { return x / lag.Seconds() }); far > 0.02 {
+		t.Errorf("KS distance of the ages from a uniform distribution = %v, want at most 0.02", far)
 	}
 }
 
-// TestDrawn: frequencies of events, by chi-square over the first ten and the rest.
-func TestDrawn(t *testing.T) {
+// The chi-square test has a bin for each of the first ten events, and one for the rest.
+func TestEventFrequenciesFollowTheKeyDistribution(t *testing.T) {
 	t.Parallel()
 	const space, draws = 1000, 100_000
 	zipf := make([]float64, space)
@@ -158,7 +155,7 @@ func TestDrawn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := arrival.NewDraw(&tt.stream, seeded(t))
+			d := arrival.NewDraw(&tt.stream, randomSeed(t))
 			const first = 10
 			var found, want [first + 1]float64
 			for n := range space {
@@ -167,7 +164,7 @@ func TestDrawn(t *testing.T) {
 			for i := range draws {
 				n := d.Next(time.Duration(i))
 				if n >= space {
-					t.Fatalf("event %d of %d", n, space)
+					t.Fatalf("drew event %d, want one below %d", n, space)
 				}
 				found[min(n, first)]++
 			}
@@ -176,7 +173,7 @@ func TestDrawn(t *testing.T) {
 				chi += (found[i] - want[i]) * (found[i] - want[i]) / want[i]
 			}
 			if chi > 50 { // 10 degrees of freedom: one of three million runs
-				t.Errorf("chi-square %v: found %v, want %v", chi, found, want)
+				t.Errorf("chi-square = %v, want at most 50: counts %v, expected %v", chi, found, want)
 			}
 			if d.Settled(24*time.Hour) != 0 {
 				t.Error("an event that can be drawn again was settled")
@@ -185,49 +182,49 @@ func TestDrawn(t *testing.T) {
 	}
 }
 
-func TestOneEvent(t *testing.T) {
+func TestKeySpaceOfOneAlwaysDrawsEventZero(t *testing.T) {
 	t.Parallel()
 	for _, keys := range []scenario.Keys{scenario.KeysUniform, scenario.KeysZipf} {
 		d := arrival.NewDraw(&scenario.Stream{Keys: keys, Space: 1, Exponent: 1.1}, 1)
 		for range 1000 {
 			if n := d.Next(0); n != 0 {
-				t.Fatalf("%s: event %d of one", keys, n)
+				t.Fatalf("%s: drew event %d, want 0", keys, n)
 			}
 		}
 	}
 }
 
-// TestSettled: what is settled is never drawn again, whatever share, lag and rate;
-// and what is remembered has a bound.
-func TestSettled(t *testing.T) {
+// Settled returns the number below which no event will be drawn again, so that callers
+// can discard those events. It must also keep pace, to bound their memory.
+func TestSettledEventsAreNeverDrawnAgain(t *testing.T) {
 	t.Parallel()
-	rng := rand.New(rand.NewPCG(seeded(t), 1))
+	rng := rand.New(rand.NewPCG(randomSeed(t), 1))
 	for range 10 {
 		stream := scenario.Stream{Keys: scenario.KeysFresh}
 		if rng.IntN(4) > 0 {
 			stream.Duplicates = scenario.Duplicates{Share: rng.Float64() * 0.99, Lag: time.Duration(1+rng.IntN(300)) * time.Second}
 		}
 		d := arrival.NewDraw(&stream, rng.Uint64())
-		at, settled, most, kept := time.Duration(0), uint64(0), uint64(0), uint64(0)
+		at, settled, drawn, kept := time.Duration(0), uint64(0), uint64(0), uint64(0)
 		for range 10_000 {
 			at += time.Duration(rng.ExpFloat64() * float64(100*time.Millisecond))
 			if rng.IntN(20) == 0 {
-				n := d.Settled(at - time.Duration(rng.IntN(int(10*time.Second)))) // some wait
+				n := d.Settled(at - time.Duration(rng.IntN(int(10*time.Second)))) // the caller may lag by up to 10 s
 				if n < settled {
-					t.Fatalf("settled %d, and then %d", settled, n)
+					t.Fatalf("Settled went back from %d to %d", settled, n)
 				}
 				settled = n
-				kept = max(kept, most-settled)
+				kept = max(kept, drawn-settled)
 			}
 			n := d.Next(at)
 			if n < settled {
 				t.Fatalf("%+v: event %d came at %v, and all below %d were settled", stream.Duplicates, n, at, settled)
 			}
-			most = max(most, n+1)
+			drawn = max(drawn, n+1)
 		}
-		// Ten a second, of the lag and two minutes, twice at most.
+		// Ten events a second for the lag and two minutes, with a margin of 2.5 times.
 		if bound := 2.5 * 10 * (stream.Duplicates.Lag + 2*time.Minute + 10*time.Second).Seconds(); float64(kept) > bound {
-			t.Errorf("%+v: %d of %d events are kept, want %v at most", stream.Duplicates, kept, most, bound)
+			t.Errorf("%+v: %d of %d events are kept, want %v at most", stream.Duplicates, kept, drawn, bound)
 		}
 		if settled == 0 && stream.Duplicates.Share < 0.9 {
 			t.Errorf("%+v: nothing was ever settled", stream.Duplicates)
@@ -235,48 +232,49 @@ func TestSettled(t *testing.T) {
 	}
 }
 
-func TestEvents(t *testing.T) {
+func TestEventIDsAreUniqueAndHaveTheGivenLength(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	for _, prefix := range []string{"lt-12345678-00-00-", "lt-12345678-00-01-", "lt-12345678-01-00-", "lt-87654321-00-00-"} {
-		e := arrival.NewEvents(prefix, 5, 40, 32, 64)
+		e := arrival.NewEvents(prefix, 5, 40, 32, 64) // seed, then the sizes of ID, digest and result
 		for _, n := range []uint64{0, 1, 35, 36, 1 << 20, 1 << 40} {
 			id := e.ID(n)
 			if len(id) != 40 || seen[id] {
-				t.Errorf("%q has %d bytes, or is there twice", id, len(id))
+				t.Errorf("ID %q has %d bytes, want a unique ID of 40", id, len(id))
 			}
 			seen[id] = true
 		}
 	}
 	if id := arrival.NewEvents("lt-12345678-00-00-", 5, 33, 0, 0).ID(1); len(id) != 33 {
-		t.Errorf("the shortest ID has %d bytes: %q", len(id), id)
+		t.Errorf("ID has %d bytes, want the minimum of 33: %q", len(id), id)
 	}
 	if id := arrival.NewEvents("a", 5, 512, 0, 0).ID(math.MaxUint64); len(id) < 512 || id == arrival.NewEvents("a", 5, 512, 0, 0).ID(math.MaxUint64/36) {
-		t.Errorf("the largest number: %q", id)
+		t.Errorf("ID of the largest event number = %q, want a unique ID of at least 512 bytes", id)
 	}
 }
 
-// TestBytes: digests and results follow from their event, and from nothing else.
-func TestBytes(t *testing.T) {
+// The ID's prefix and length do not matter. A result also depends on the fencing token,
+// which is Result's second argument.
+func TestDigestsAndResultsDependOnSeedAndEventNumber(t *testing.T) {
 	t.Parallel()
 	a, b := arrival.NewEvents("a-", 5, 40, 32, 100), arrival.NewEvents("b-", 5, 64, 32, 100)
 	seen := map[string]bool{}
 	for n := range uint64(100) {
 		if string(a.Digest(n)) != string(b.Digest(n)) || string(a.Result(n, 7)) != string(b.Result(n, 7)) {
-			t.Fatal("one event, one seed, two contents")
+			t.Fatal("the same seed and event number gave different digests or results")
 		}
 		for _, x := range [][]byte{a.Digest(n), a.Result(n, 7), a.Result(n, 8)} {
 			if seen[string(x)] || len(x) != 32 && len(x) != 100 {
-				t.Fatalf("%x is there twice, or too long", x)
+				t.Fatalf("got %x, want a unique value of 32 or 100 bytes", x)
 			}
 			seen[string(x)] = true
 		}
 	}
 	none := arrival.NewEvents("", 5, 0, 0, 0)
 	if none.Digest(1) != nil || none.Result(1, 1) != nil {
-		t.Error("something of no length")
+		t.Error("a digest or result of size 0 is not nil")
 	}
 	if string(arrival.NewEvents("", 6, 0, 32, 0).Digest(1)) == string(a.Digest(1)) {
-		t.Error("two seeds, one digest")
+		t.Error("different seeds gave the same digest")
 	}
 }

@@ -1,5 +1,5 @@
-// Package k6_test runs the script for k6 without k6: its functions under Node, with
-// stand-ins for k6's modules, against a server.
+// Package k6_test runs the k6 script claims.js against a server. It uses Node and stubs
+// of k6's modules, so it does not need k6.
 package k6_test
 
 import (
@@ -16,8 +16,8 @@ import (
 
 const iterations = 12
 
-// seen is what the script did.
-type seen struct {
+// scriptResult is what the stubs recorded while the script ran.
+type scriptResult struct {
 	Checks, Failed, Decisions, Calls map[string]int
 	Times                            map[string][]float64
 	Options                          struct {
@@ -26,12 +26,12 @@ type seen struct {
 	}
 }
 
-func runScript(t *testing.T, env ...string) (*seen, error) {
+func runScript(t *testing.T, env ...string) (*scriptResult, error) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "node", "testdata/run.mjs", "claims.js", "12")
 	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.Output()
-	s := &seen{}
+	s := &scriptResult{}
 	if len(out) > 0 {
 		if err := json.Unmarshal(out, s); err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -40,7 +40,7 @@ func runScript(t *testing.T, env ...string) (*seen, error) {
 	return s, err
 }
 
-func TestScript(t *testing.T) {
+func TestScriptCompletesGrantsAndChecksReplays(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs curl")
@@ -49,26 +49,25 @@ func TestScript(t *testing.T) {
 	srv.Consumer("loadtest", warifutest.Policy{})
 	s, err := runScript(t, "WARIFU_URL="+srv.Listen(), "WARIFU_API_KEY="+srv.APIKey, "DUPLICATES=0.5")
 	if err != nil || len(s.Failed) > 0 {
-		t.Fatalf("%v, failed checks %v", err, s.Failed)
+		t.Fatalf("error %v, failed checks %v; want neither", err, s.Failed)
 	}
 	granted, duplicates := s.Decisions["DECISION_GRANTED"], s.Decisions["DECISION_DUPLICATE"]
 	if granted == 0 || granted+duplicates != iterations {
 		t.Errorf("decisions %v, want %d in all", s.Decisions, iterations)
 	}
 	if s.Calls["Complete"] != granted || s.Checks["completion is accepted"] != granted {
-		t.Errorf("%d grants, calls %v, checks %v", granted, s.Calls, s.Checks)
+		t.Errorf("%d grants, calls %v, checks %v; want an accepted completion per grant", granted, s.Calls, s.Checks)
 	}
 	if s.Checks["replay matches the stored result"] != duplicates || len(s.Times["claim_ms"]) != iterations {
-		t.Errorf("%d duplicates, checks %v, %d times", duplicates, s.Checks, len(s.Times["claim_ms"]))
+		t.Errorf("%d duplicates, checks %v, %d claim timings; want a replay check per duplicate and a timing per iteration", duplicates, s.Checks, len(s.Times["claim_ms"]))
 	}
-	// What was not sent must not pass for fast.
+	// An open-loop executor and a threshold on dropped iterations keep a slow server from looking fast.
 	if s.Options.Scenarios["claims"].Executor != "constant-arrival-rate" || s.Options.Thresholds["dropped_iterations"] == nil {
-		t.Errorf("options %+v", s.Options)
+		t.Errorf("options = %+v, want the constant-arrival-rate executor and a dropped_iterations threshold", s.Options)
 	}
 }
 
-// TestScriptNotices: what goes wrong fails a check.
-func TestScriptNotices(t *testing.T) {
+func TestScriptFailsWithAWrongOrMissingAPIKey(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs curl")
@@ -77,10 +76,10 @@ func TestScriptNotices(t *testing.T) {
 	srv.Consumer("loadtest", warifutest.Policy{})
 	url := srv.Listen()
 	if s, err := runScript(t, "WARIFU_URL="+url, "WARIFU_API_KEY=wf_test_nobody"); err == nil || s.Failed["claim is answered"] != iterations {
-		t.Errorf("a wrong key: %v, failed %v", err, s.Failed)
+		t.Errorf("wrong key: error %v, failed checks %v; want every claim to fail", err, s.Failed)
 	}
 	if _, err := runScript(t, "WARIFU_URL="+url, "WARIFU_API_KEY="); err == nil {
-		t.Error("it ran without a key")
+		t.Error("the script succeeded without an API key")
 	}
 }
 

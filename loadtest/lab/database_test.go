@@ -12,59 +12,58 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestDatabase: its commits are slowed and are fast again, and after a crash it is
-// where it was, as another process.
-func TestDatabase(t *testing.T) {
+func TestLabSlowsAndRestartsItsDatabase(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
-	d, err := startDatabase(t.Context(), "")
+	db, err := startDatabase(t.Context(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := d.server.Close(); err != nil {
+		if err := db.server.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	l := &Lab{database: d, config: Config{Scenario: &scenario.Scenario{Lab: &scenario.Lab{Store: storePostgreSQL}}}}
-	ask := func(sql string) {
+	l := &Lab{database: db, config: Config{Scenario: &scenario.Scenario{Lab: &scenario.Lab{Store: storePostgreSQL}}}}
+	execSQL := func(sql string) {
 		t.Helper()
-		if err := d.withConn(t.Context(), func(ctx context.Context, c *pgx.Conn) error {
+		if err := db.withConn(t.Context(), func(ctx context.Context, c *pgx.Conn) error {
 			_, err := c.Exec(ctx, sql)
 			return err
 		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	ask(`CREATE TABLE t (n INT8)`)
+	execSQL(`CREATE TABLE t (n INT8)`)
 	const delay = 80 * time.Millisecond
-	slow := func(by time.Duration) {
+	setCommitDelay := func(by time.Duration) {
 		t.Helper()
 		if err := l.setSyncDelay(t.Context(), by); err != nil {
 			t.Fatal(err)
 		}
 		// PostgreSQL reloads its settings asynchronously.
-		if err := d.server.Await(t.Context(), fmt.Sprintf("current_setting('commit_delay') = '%d'", by.Microseconds())); err != nil {
+		if err := db.server.Await(t.Context(), fmt.Sprintf("current_setting('commit_delay') = '%d'", by.Microseconds())); err != nil {
 			t.Fatal(err)
 		}
 	}
-	slow(delay)
-	began := time.Now()
-	ask(`INSERT INTO t VALUES (1)`)
-	if took := time.Since(began); took < delay {
-		t.Errorf("a slow commit took %v", took)
+	setCommitDelay(delay)
+	start := time.Now()
+	execSQL(`INSERT INTO t VALUES (1)`)
+	if took := time.Since(start); took < delay {
+		t.Errorf("the slowed commit took %v, want at least %v", took, delay)
 	}
-	slow(0)
-	was, err := l.Spent()
-	if err != nil || was.DatabaseCPU == 0 || was.Starts != 1 {
-		t.Errorf("spent %+v, %v", was, err)
+	setCommitDelay(0)
+	usage, err := l.Spent()
+	if err != nil || usage.DatabaseCPU == 0 || usage.Starts != 1 {
+		t.Errorf("Spent = %+v, %v; want some database CPU time and 1 start", usage, err)
 	}
-	pid, _ := d.processInfo()
+	pid, _ := db.processInfo()
 	if err := l.Make(t.Context(), &scenario.Fault{Kind: scenario.FaultRestartDatabase, For: time.Nanosecond}); err != nil {
 		t.Fatal(err)
 	}
-	ask(`INSERT INTO t VALUES (2)`)
-	if again, starts := d.processInfo(); again == pid || starts != 2 {
-		t.Errorf("process %d after %d, started %d times", again, pid, starts)
+	// The restarted database has the same address and data.
+	execSQL(`INSERT INTO t VALUES (2)`)
+	if newPID, starts := db.processInfo(); newPID == pid || starts != 2 {
+		t.Errorf("after the restart: PID %d (was %d), %d starts; want a new PID and 2 starts", newPID, pid, starts)
 	}
 }

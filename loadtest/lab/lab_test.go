@@ -22,13 +22,13 @@ import (
 	"github.com/warifu/warifu/loadtest/scrape"
 )
 
-// asServer has the test binary behave as the program does with a hidden command: it
-// listens and has metrics. Its value "ends" has it end by itself.
-const asServer = "GO_TEST_AS_SERVER"
+// fakeServerEnv makes the test binary act as `warifu loadtest server`. With the value
+// "serves" it listens and serves metrics. With "ends" it listens and then fails.
+const fakeServerEnv = "GO_TEST_AS_SERVER"
 
 func TestMain(m *testing.M) {
-	if how := os.Getenv(asServer); how != "" {
-		if err := serve(how); err != nil {
+	if mode := os.Getenv(fakeServerEnv); mode != "" {
+		if err := runFakeServer(mode); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func serve(how string) error {
+func runFakeServer(mode string) error {
 	at := slices.Index(os.Args, "--listen")
 	if at < 0 || len(os.Args) < 3 || os.Args[1] != "loadtest" || os.Args[2] != "server" {
 		return fmt.Errorf("called with %q", os.Args)
@@ -48,7 +48,7 @@ func serve(how string) error {
 		return err
 	}
 	_, _ = fmt.Fprintf(os.Stdout, "fake listens on http://%s\n", l.Addr())
-	if how == "ends" {
+	if mode == "ends" {
 		return errors.New("out of cheese")
 	}
 	h := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -57,23 +57,22 @@ func serve(how string) error {
 	return h.Serve(l)
 }
 
-func newLab(t *testing.T, how string, faults ...scenario.Fault) *Lab {
+// newLab returns a lab of two fake servers, which it has not started.
+func newLab(t *testing.T, mode string, faults ...scenario.Fault) *Lab {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := &scenario.Scenario{Lab: &scenario.Lab{Store: "embedded", Replicas: 2}, Faults: faults}
-	l, err := New(Config{Scenario: s, Program: self, Env: []string{asServer + "=" + how}, Dir: t.TempDir(), Clock: time.Now})
+	l, err := New(Config{Scenario: s, Program: self, Env: []string{fakeServerEnv + "=" + mode}, Dir: t.TempDir(), Clock: time.Now})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return l
 }
 
-// TestLife: a server that was killed comes back where it was, one that was paused
-// answers what it was asked meanwhile, and nothing is left in the end.
-func TestLife(t *testing.T) {
+func TestLabKillsPausesAndCleansUpItsServers(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -84,11 +83,11 @@ func TestLife(t *testing.T) {
 	}
 	before, err := l.Scrape(t.Context())
 	if err != nil || before.CPU != 4 {
-		t.Fatalf("metrics %+v, %v; want those of two servers", before, err)
+		t.Fatalf("metrics %+v, %v; want 4 CPU seconds, 2 from each server", before, err)
 	}
 	spent, err := l.Spent()
 	if err != nil || spent.Starts != 2 {
-		t.Errorf("spent %+v, %v", spent, err)
+		t.Errorf("Spent = %+v, %v; want 2 starts", spent, err)
 	}
 	kill := &scenario.Fault{Kind: scenario.FaultKillReplica, Replica: 1, For: time.Millisecond}
 	if err := l.Make(t.Context(), kill); err != nil {
@@ -96,12 +95,12 @@ func TestLife(t *testing.T) {
 	}
 	after, err := l.Scrape(t.Context())
 	if err != nil || after.Started == before.Started {
-		t.Errorf("metrics after a kill %+v, %v; before %+v", after, err, before)
+		t.Errorf("metrics after a kill %+v, %v; want a start time that differs from %+v", after, err, before)
 	}
 	if spent, err := l.Spent(); err != nil || spent.Starts != 3 {
-		t.Errorf("spent %+v, %v", spent, err)
+		t.Errorf("Spent after a kill = %+v, %v; want 3 starts", spent, err)
 	}
-	pauseLife(t, l)
+	checkPauseAndResume(t, l)
 	client := &http.Client{Transport: l.Balance(http.DefaultTransport)}
 	for range 4 {
 		res, err := client.Get(l.URL())
@@ -112,10 +111,10 @@ func TestLife(t *testing.T) {
 	}
 	client.CloseIdleConnections()
 	http.DefaultClient.CloseIdleConnections()
-	closeLab(t, l)
+	closeAndCheckCleanup(t, l)
 }
 
-func pauseLife(t *testing.T, l *Lab) {
+func checkPauseAndResume(t *testing.T, l *Lab) {
 	t.Helper()
 	r := l.replicas[0]
 	if err := r.pause(); err != nil {
@@ -124,7 +123,7 @@ func pauseLife(t *testing.T, l *Lab) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if _, err := l.Scrape(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a paused server answers: %v", err)
+		t.Errorf("scrape of a paused server: %v, want a timeout", err)
 	}
 	if err := r.resume(); err != nil {
 		t.Fatal(err)
@@ -134,80 +133,79 @@ func pauseLife(t *testing.T, l *Lab) {
 	}
 }
 
-func closeLab(t *testing.T, l *Lab) {
+func closeAndCheckCleanup(t *testing.T, l *Lab) {
 	t.Helper()
 	pid, _ := l.replicas[0].processInfo()
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(l.dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the folder is still there: %v", err)
+		t.Errorf("stat of the lab's directory after Close: %v, want ErrNotExist", err)
 	}
 	if _, err := process.CPUSeconds(pid); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the server is still there: %v", err)
+		t.Errorf("reading the server process after Close: %v, want ErrNotExist", err)
 	}
 	l.client.CloseIdleConnections()
 }
 
-// TestUndoes: a fault is undone when the run ends before it is over.
-func TestUndoes(t *testing.T) {
+func TestFaultIsUndoneWhenTheRunIsCanceled(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, "serves")
 	if err := l.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, kind := range []scenario.FaultKind{scenario.FaultKillReplica, scenario.FaultPauseReplica} {
-		if err := l.Make(ended, &scenario.Fault{Kind: kind, For: time.Hour}); err != nil {
+		if err := l.Make(canceled, &scenario.Fault{Kind: kind, For: time.Hour}); err != nil {
 			t.Errorf("%s: %v", kind, err)
 		}
 		if _, err := l.Scrape(t.Context()); err != nil {
 			t.Errorf("after %s: %v", kind, err)
 		}
 	}
-	closeLab(t, l)
+	closeAndCheckCleanup(t, l)
 }
 
-// TestEndsByItself: a server that does is told of, with what it said.
-func TestEndsByItself(t *testing.T) {
+func TestServerExitIsReportedWithItsOutput(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, "ends")
 	err := l.Start(t.Context())
-	if err == nil { // it ended a moment after it listened
+	if err == nil { // Start returned before the server exited
 		for l.replicas[0].mu.process.Ended() == nil {
 			if _, err := l.Scrape(t.Context()); err == nil {
-				t.Fatal("it answers")
+				t.Fatal("scrape of a failing server succeeded")
 			}
 		}
 		err = l.Close()
 	}
 	if err == nil || !strings.Contains(err.Error(), "out of cheese") {
-		t.Errorf("error = %v", err)
+		t.Errorf("error = %v, want it to contain the server's output", err)
 	}
 	l.client.CloseIdleConnections()
 }
 
-func TestStartFails(t *testing.T) {
+func TestFailedStartLeavesNoFiles(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, "serves")
 	l.config.Program = filepath.Join(t.TempDir(), "not-there")
 	if err := l.Start(t.Context()); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("error = %v", err)
+		t.Errorf("Start = %v, want ErrNotExist", err)
 	}
 	if left, err := os.ReadDir(l.config.Dir); err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
 
-func TestCheck(t *testing.T) {
+// Each fault lasts 5 s. Two faults may overlap only if they affect different processes.
+func TestNewRejectsOverlappingFaultsAndUnsupportedScenarios(t *testing.T) {
 	t.Parallel()
 	kill, pause, slow, restart := scenario.FaultKillReplica, scenario.FaultPauseReplica, scenario.FaultSlowDisk, scenario.FaultRestartDatabase
-	at := func(kind scenario.FaultKind, seconds, replica int) scenario.Fault {
+	faultAt := func(kind scenario.FaultKind, seconds, replica int) scenario.Fault {
 		return scenario.Fault{Kind: kind, At: time.Duration(seconds) * time.Second, For: 5 * time.Second, Replica: replica, Delay: time.Millisecond}
 	}
-	slower := at(slow, 0, 0)
-	slower.Delay = commitDelayMax + 1
+	overMaxDelay := faultAt(slow, 0, 0)
+	overMaxDelay.Delay = commitDelayMax + 1
 	for _, c := range []struct {
 		name   string
 		store  string
@@ -215,15 +213,15 @@ func TestCheck(t *testing.T) {
 		tenant string
 		want   string // in the error; empty: none
 	}{
-		{name: "one after the other", store: "embedded", faults: []scenario.Fault{at(kill, 0, 0), at(pause, 7, 0), at(slow, 14, 0)}},
-		{name: "two servers at once", store: "postgresql", faults: []scenario.Fault{at(kill, 0, 0), at(kill, 0, 1), at(restart, 0, 0)}},
-		{name: "one server twice", store: "postgresql", faults: []scenario.Fault{at(pause, 3, 1), at(kill, 0, 1)}, want: "faults 1 and 2"},
-		{name: "before it is up", store: "postgresql", faults: []scenario.Fault{at(kill, 0, 1), at(kill, 6, 1)}, want: "faults 1 and 2"},
-		{name: "the database twice", store: "postgresql", faults: []scenario.Fault{at(restart, 0, 0), at(slow, 1, 1)}, want: "faults 1 and 2"},
-		{name: "the embedded disk is its server's", store: "embedded", faults: []scenario.Fault{at(kill, 0, 0), at(slow, 1, 0)}, want: "faults 1 and 2"},
-		{name: "slower than PostgreSQL can be", store: "postgresql", faults: []scenario.Fault{slower}, want: "100ms"},
-		{name: "as slow as anybody likes", store: "embedded", faults: []scenario.Fault{slower}},
-		{name: "a tenant", store: "embedded", tenant: "acme", want: "only one"},
+		{name: "consecutive faults", store: "embedded", faults: []scenario.Fault{faultAt(kill, 0, 0), faultAt(pause, 7, 0), faultAt(slow, 14, 0)}},
+		{name: "two servers at once", store: "postgresql", faults: []scenario.Fault{faultAt(kill, 0, 0), faultAt(kill, 0, 1), faultAt(restart, 0, 0)}},
+		{name: "overlapping faults of one server", store: "postgresql", faults: []scenario.Fault{faultAt(pause, 3, 1), faultAt(kill, 0, 1)}, want: "faults 1 and 2"},
+		{name: "second kill before the server has restarted", store: "postgresql", faults: []scenario.Fault{faultAt(kill, 0, 1), faultAt(kill, 6, 1)}, want: "faults 1 and 2"},
+		{name: "overlapping faults of the database", store: "postgresql", faults: []scenario.Fault{faultAt(restart, 0, 0), faultAt(slow, 1, 1)}, want: "faults 1 and 2"},
+		{name: "slow embedded disk while its server is killed", store: "embedded", faults: []scenario.Fault{faultAt(kill, 0, 0), faultAt(slow, 1, 0)}, want: "faults 1 and 2"},
+		{name: "delay above PostgreSQL's maximum", store: "postgresql", faults: []scenario.Fault{overMaxDelay}, want: "100ms"},
+		{name: "embedded store has no maximum delay", store: "embedded", faults: []scenario.Fault{overMaxDelay}},
+		{name: "stream with its own tenant", store: "embedded", tenant: "acme", want: "only one"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -240,10 +238,10 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestTogether looks at every field there is: a new one has to be decided on.
-func TestTogether(t *testing.T) {
+// Reflection covers every field, so a new one must be either summed or listed as shared.
+func TestMergeSamplesSumsAllButSharedMetrics(t *testing.T) {
 	t.Parallel()
-	shared := []string{"Disk", "Log", "Records", "Cores"} // what all replicas see of the same thing
+	shared := []string{"Disk", "Log", "Records", "Cores"} // all replicas observe the same resource, so the maximum counts
 	var a, b scrape.Sample
 	x, y := reflect.ValueOf(&a).Elem(), reflect.ValueOf(&b).Elem()
 	for i := range x.NumField() {
@@ -266,6 +264,6 @@ func TestTogether(t *testing.T) {
 		}
 	}
 	if a != before || got.Version != "v1" {
-		t.Errorf("version %q; a sample was changed: %v", got.Version, a != before)
+		t.Errorf("version %q, input modified %v; want v1 and false", got.Version, a != before)
 	}
 }
