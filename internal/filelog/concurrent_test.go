@@ -14,14 +14,14 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// TestConcurrent: appends, readers and removals at once, then a crash: every
-// acknowledged record was read before it was removed, or is there.
-func TestConcurrent(t *testing.T) {
+// Writers append while a reader reads and removes, and then the disk crashes. Every
+// acknowledged record must have been read, or still be in the log.
+func TestConcurrentAppendsAndRemovalsLoseNoRecord(t *testing.T) {
 	t.Parallel()
 	const callers, each = 8, 150
 	seed := testseed.New(t)
 	fsys := disktest.New()
-	l := openOn(t, fsys)
+	l := openLog(t, fsys)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	seen, reader := map[int]bool{}, sync.WaitGroup{}
@@ -32,7 +32,7 @@ func TestConcurrent(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			for _, r := range numbers(&f) {
+			for _, r := range decodeRecords(&f) {
 				last, seen[r.n] = r.cursor, true
 			}
 		}
@@ -49,7 +49,7 @@ func TestConcurrent(t *testing.T) {
 	for c := range callers {
 		writers.Go(func() {
 			for i := range each {
-				if err := add(t, l, c*each+i, c*each+i+1); err != nil {
+				if err := appendBatch(t, l, c*each+i, c*each+i+1); err != nil {
 					t.Error(err)
 				}
 			}
@@ -58,8 +58,8 @@ func TestConcurrent(t *testing.T) {
 	writers.Wait()
 	stop()
 	reader.Wait()
-	after := openOn(t, fsys.Crash(rand.New(rand.NewPCG(seed, 4))))
-	for _, r := range all(t, after, 0) {
+	after := openLog(t, fsys.Crash(rand.New(rand.NewPCG(seed, 4))))
+	for _, r := range readAll(t, after, 0) {
 		seen[r.n] = true
 	}
 	if len(seen) != callers*each {
@@ -67,12 +67,12 @@ func TestConcurrent(t *testing.T) {
 	}
 }
 
-// TestImpatient: a caller whose time is over does not wait for the disk, and
-// what had not begun is not written.
-func TestImpatient(t *testing.T) {
+// Record 0 is being synced when its caller cancels, so the log keeps it. Record 1 is
+// still queued, so the log drops it.
+func TestCanceledAppendDoesNotWaitForTheDisk(t *testing.T) {
 	t.Parallel()
 	fsys := disktest.New()
-	l := openOn(t, fsys)
+	l := openLog(t, fsys)
 	syncing, proceed := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	fsys.Inject(func(op, _ string) error {
@@ -83,34 +83,33 @@ func TestImpatient(t *testing.T) {
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
-	impatient := func(n int) {
+	appendUntilCanceled := func(n int) {
 		callers.Go(func() {
-			if _, err := l.Append(ctx, batch(n, n+1)); !errors.Is(err, context.Canceled) {
-				t.Errorf("append %d: %v", n, err)
+			if _, err := l.Append(ctx, newBatch(n, n+1)); !errors.Is(err, context.Canceled) {
+				t.Errorf("append %d: %v, want context.Canceled", n, err)
 			}
 		})
 	}
-	impatient(0)
+	appendUntilCanceled(0)
 	<-syncing
-	impatient(1)
+	appendUntilCanceled(1)
 	poll.Eventually(t, "the append to queue", func() bool { return l.queued() == 1 })
-	l.Stats() // does not wait either
+	l.Stats() // must not wait for the disk either
 	cancel()
 	callers.Wait()
 	close(proceed)
-	fill(t, l, 2, 3)
-	got := all(t, l, 0)
+	appendEach(t, l, 2, 3)
+	got := readAll(t, l, 0)
 	if len(got) != 2 || got[0].n != 0 || got[1].n != 2 {
-		t.Errorf("records %v", got)
+		t.Errorf("records = %v, want 0 and 2", got)
 	}
 }
 
-// TestQueueBound: a disk that hangs does not gather memory, and Close answers
-// what had been taken.
-func TestQueueBound(t *testing.T) {
+// Appends beyond the queue's bound fail with ErrFull. Close finishes the queued ones.
+func TestQueueIsBoundedWhileTheDiskHangs(t *testing.T) {
 	t.Parallel()
 	fsys := disktest.New()
-	l := openOn(t, fsys, func(c *Config) { c.BytesMax = 64 << 20 })
+	l := openLog(t, fsys, func(c *Config) { c.BytesMax = 64 << 20 })
 	syncing, proceed := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	fsys.Inject(func(op, _ string) error {
@@ -120,7 +119,7 @@ func TestQueueBound(t *testing.T) {
 		return nil
 	})
 	var callers sync.WaitGroup
-	var taken, refused int
+	var accepted, refused int
 	var mu sync.Mutex
 	big := Batch{Body: make([]byte, batchMax), Count: recordsMax}
 	call := func() {
@@ -129,7 +128,7 @@ func TestQueueBound(t *testing.T) {
 		defer mu.Unlock()
 		switch {
 		case err == nil:
-			taken++
+			accepted++
 		case errors.Is(err, ErrFull):
 			refused++
 		default:
@@ -158,8 +157,8 @@ func TestQueueBound(t *testing.T) {
 		t.Error(err)
 	}
 	callers.Wait()
-	if taken != 1+fit {
-		t.Errorf("%d taken, want %d", taken, 1+fit)
+	if accepted != 1+fit {
+		t.Errorf("%d appends succeeded, want %d", accepted, 1+fit)
 	}
 }
 
@@ -174,11 +173,11 @@ func (f *afterRemoveFS) Remove(path string) error {
 	return f.FS.Remove(path)
 }
 
-func TestReadWhileFileIsUnlinked(t *testing.T) {
+func TestReadSucceedsWhileAFileIsBeingRemoved(t *testing.T) {
 	t.Parallel()
 	fsys := &afterRemoveFS{FS: disktest.New()}
-	l := openOn(t, fsys)
-	fill(t, l, 0, 1)
+	l := openLog(t, fsys)
+	appendEach(t, l, 0, 1)
 	done := make(chan struct{})
 	fsys.hook = func() {
 		go func() {

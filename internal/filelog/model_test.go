@@ -12,8 +12,8 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
-// model is what a log must hold: every record that was acknowledged and not
-// removed, in order; perhaps some that were refused; nothing else.
+// model tracks what a log must hold: every record that was acknowledged and not removed,
+// in order. It may also hold records whose append failed, and nothing else.
 type model struct {
 	fsys    *disktest.FS
 	log     *Log
@@ -21,14 +21,13 @@ type model struct {
 	faulty  bool
 	next    int
 	acked   []int          // acknowledged, in order
-	maybe   map[int]bool   // refused: there or not
-	known   map[Cursor]int // what a cursor was once read as
+	maybe   map[int]bool   // the append failed, so the log may or may not hold them
+	known   map[Cursor]int // the record first read at each cursor
 	removed Cursor
 	last    Cursor // the largest that was read
 }
 
-// TestModel: random appends, removals, faults, crashes and restarts.
-func TestModel(t *testing.T) {
+func TestLogMatchesModelUnderRandomFaultsAndCrashes(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{fsys: disktest.New(), maybe: map[int]bool{}, known: map[Cursor]int{}}
@@ -57,9 +56,9 @@ func (m *model) open(t *rapid.T) {
 
 func (m *model) append(t *rapid.T) {
 	n := rapid.IntRange(1, 12).Draw(t, "records")
-	_, err := m.log.Append(context.Background(), batch(m.next, m.next+n))
+	_, err := m.log.Append(context.Background(), newBatch(m.next, m.next+n))
 	if err != nil && !errors.Is(err, ErrFull) && !errors.Is(err, ErrBroken) {
-		t.Fatal(err)
+		t.Fatalf("Append: %v, want success, ErrFull or ErrBroken", err)
 	}
 	for i := m.next; i < m.next+n; i++ {
 		if err == nil {
@@ -79,10 +78,10 @@ func (m *model) remove(t *rapid.T) {
 	m.removed = max(m.removed, upTo) // also when it fails half way
 	err := m.log.Remove(upTo)
 	if err != nil && !m.faulty && !errors.Is(err, ErrBroken) {
-		t.Fatal(err)
+		t.Fatalf("Remove failed without a fault: %v", err)
 	}
 	if err == nil && upTo == m.last && upTo > 0 && m.log.Stats().Records > 0 {
-		t.Fatalf("all is removed, and %d stay", m.log.Stats().Records)
+		t.Fatalf("%d records remain after removing all, want 0", m.log.Stats().Records)
 	}
 }
 
@@ -98,7 +97,7 @@ func (m *model) crash(t *rapid.T) {
 	old := m.log
 	m.fsys = m.fsys.Crash(m.rng)
 	m.open(t)
-	_ = old.Close() // on its own file system: nothing is lost by it
+	_ = old.Close() // it has the old file system, so this cannot affect the new log
 }
 
 // fault lets some operations pass and fails one, or all, from then on.
@@ -109,7 +108,7 @@ func (m *model) fault(t *rapid.T) {
 	cause := rapid.SampledFrom([]error{syscall.ENOSPC, syscall.EIO}).Draw(t, "cause")
 	m.fsys.Inject(func(op, _ string) error {
 		if op == "read" || op == "list" {
-			return nil // check reads
+			return nil // check must be able to read
 		}
 		if after--; after == -1 || (after < 0 && lasting) {
 			return cause
@@ -118,7 +117,7 @@ func (m *model) fault(t *rapid.T) {
 	})
 }
 
-// check reads everything.
+// check reads the whole log and compares it with the model.
 func (m *model) check(t *rapid.T) {
 	var got []int
 	var previous Cursor
@@ -126,7 +125,7 @@ func (m *model) check(t *rapid.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, r := range numbers(&f) {
+		for _, r := range decodeRecords(&f) {
 			if previous != 0 && r.cursor != previous+1 {
 				t.Fatalf("cursor %d follows %d", r.cursor, previous)
 			}
@@ -138,13 +137,13 @@ func (m *model) check(t *rapid.T) {
 		}
 	}
 	m.last = max(m.last, previous)
-	for c, n := range m.known { // durable once is durable for good
+	for c, n := range m.known { // a record that was read must stay until it is removed
 		if c > m.removed && (len(got) == 0 || c > previous) {
 			t.Fatalf("record %d at %d is gone", n, c)
 		}
 	}
-	// What was acknowledged and not removed is there, in order; besides it only
-	// what was refused.
+	// Acknowledged records that were not removed must appear in order. Only records of
+	// failed appends may appear among them.
 	gone := map[int]bool{}
 	for c, n := range m.known {
 		gone[n] = c <= m.removed
@@ -157,15 +156,15 @@ func (m *model) check(t *rapid.T) {
 		if i < len(got) && got[i] == n {
 			i++
 		} else if !gone[n] {
-			t.Fatalf("acknowledged record %d is gone; held are %v", n, got)
+			t.Fatalf("acknowledged record %d is missing from %v", n, got)
 		}
 	}
 	for ; i < len(got); i++ {
 		if !m.maybe[got[i]] {
-			t.Fatalf("record %d is there and nobody appended it so", got[i])
+			t.Fatalf("record %d is unexpected or out of order", got[i])
 		}
 	}
 	if s := m.log.Stats(); s.Records != uint64(len(got)) {
-		t.Fatalf("stats say %d records, read were %d", s.Records, len(got))
+		t.Fatalf("Stats().Records = %d, but %d records were read", s.Records, len(got))
 	}
 }

@@ -15,13 +15,13 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	recordBytes = 100 // of a record of these tests: its number, and fill
+	recordBytes = 100 // a test record is its number and padding
 	recordsMax  = 500
 	batchMax    = 3 << 19 // two of them fit into the queue
 	bytesMax    = 4 << 20
 )
 
-// oldest takes a record's number for its time.
+// oldest implements Config.Oldest. It uses the first record's number as the batch's time.
 func oldest(body []byte, count int) (int64, error) {
 	if len(body) != count*recordBytes {
 		return 0, ErrDamaged
@@ -41,8 +41,8 @@ func tryOpen(fsys disk.FS, edit ...func(*Config)) (*Log, error) {
 	return New(cfg)
 }
 
-// openOn closes the log when the test ends; again is no harm.
-func openOn(t testing.TB, fsys disk.FS, edit ...func(*Config)) *Log {
+// openLog opens a log, and closes it when the test ends. Closing it twice is harmless.
+func openLog(t testing.TB, fsys disk.FS, edit ...func(*Config)) *Log {
 	t.Helper()
 	l, err := tryOpen(fsys, edit...)
 	if err != nil {
@@ -52,8 +52,8 @@ func openOn(t testing.TB, fsys disk.FS, edit ...func(*Config)) *Log {
 	return l
 }
 
-// batch has records from..to-1.
-func batch(from, to int) Batch {
+// newBatch returns a batch of the records numbered from..to-1.
+func newBatch(from, to int) Batch {
 	b := Batch{Count: to - from, Oldest: int64(from)}
 	for n := from; n < to; n++ {
 		b.Body = binary.BigEndian.AppendUint64(b.Body, uint64(n))
@@ -62,51 +62,52 @@ func batch(from, to int) Batch {
 	return b
 }
 
-// numbered is a record that was read.
-type numbered struct {
+// testRecord is the number of a record that was read, and its position in the log.
+type testRecord struct {
 	n      int
 	cursor Cursor
 }
 
-func numbers(f *Found) (out []numbered) {
+func decodeRecords(f *Found) (out []testRecord) {
 	for i := range f.Count {
-		out = append(out, numbered{int(binary.BigEndian.Uint64(f.Body[i*recordBytes:])), f.First + Cursor(i)})
+		out = append(out, testRecord{int(binary.BigEndian.Uint64(f.Body[i*recordBytes:])), f.First + Cursor(i)})
 	}
 	return out
 }
 
-func add(t testing.TB, l *Log, from, to int) error {
+// appendBatch appends the records numbered from..to-1 in one call.
+func appendBatch(t testing.TB, l *Log, from, to int) error {
 	t.Helper()
-	_, err := l.Append(t.Context(), batch(from, to))
+	_, err := l.Append(t.Context(), newBatch(from, to))
 	return err
 }
 
-// fill appends records one by one.
-func fill(t testing.TB, l *Log, from, to int) {
+// appendEach appends the records numbered from..to-1, one per call.
+func appendEach(t testing.TB, l *Log, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
-		if err := add(t, l, n, n+1); err != nil {
+		if err := appendBatch(t, l, n, n+1); err != nil {
 			t.Fatalf("append %d: %v", n, err)
 		}
 	}
 }
 
-// all returns what the log holds in batches behind after.
-func all(t testing.TB, l *Log, after Cursor) (out []numbered) {
+// readAll returns the records of the batches after the cursor.
+func readAll(t testing.TB, l *Log, after Cursor) (out []testRecord) {
 	t.Helper()
 	for f, err := range l.All(after) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		out = append(out, numbers(&f)...)
+		out = append(out, decodeRecords(&f)...)
 	}
 	return out
 }
 
-// wantNumbers checks that the log holds exactly records from..to-1.
-func wantNumbers(t testing.TB, l *Log, from, to int) {
+// requireRecords checks that the log holds exactly the records numbered from..to-1.
+func requireRecords(t testing.TB, l *Log, from, to int) {
 	t.Helper()
-	got := all(t, l, 0)
+	got := readAll(t, l, 0)
 	if len(got) != to-from {
 		t.Fatalf("%d records, want %d", len(got), to-from)
 	}
@@ -117,15 +118,15 @@ func wantNumbers(t testing.TB, l *Log, from, to int) {
 	}
 }
 
-// anyFrame is for scan: it takes every frame.
-func anyFrame(*frame) error { return nil }
+// acceptFrame is a callback for scan that accepts every frame.
+func acceptFrame(*frame) error { return nil }
 
-// reader has the limits that scan needs.
-var reader = Config{BatchRecordsMax: recordsMax, BatchBytesMax: batchMax}
+// scanConfig has the limits that scan needs.
+var scanConfig = Config{BatchRecordsMax: recordsMax, BatchBytesMax: batchMax}
 
 var _ disk.FS = (*disktest.FS)(nil)
 
-// logged collects lines.
-type logged struct{ disktest.Lines }
+// logCapture collects the log's diagnostic messages.
+type logCapture struct{ disktest.Lines }
 
-func (l *logged) config(c *Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) }
+func (l *logCapture) attach(c *Config) { c.Logger = slog.New(slog.NewTextHandler(l, nil)) }

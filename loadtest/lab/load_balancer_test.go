@@ -14,20 +14,20 @@ import (
 	"time"
 )
 
-// fleet is replicas without a network.
-type fleet struct {
-	mu    sync.Mutex
-	down  map[string]error         // by address
-	slow  map[string]chan struct{} // answers once it is closed
-	asked []string
-	read  []string // bodies
+// fakeReplicas is an in-memory transport that plays several replicas, by host name.
+type fakeReplicas struct {
+	mu     sync.Mutex
+	down   map[string]error         // requests to these hosts fail with the error
+	slow   map[string]chan struct{} // requests to these hosts block until the channel is closed
+	hosts  []string
+	bodies []string
 }
 
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 
-func (f *fleet) RoundTrip(req *http.Request) (*http.Response, error) {
+func (f *fakeReplicas) RoundTrip(req *http.Request) (*http.Response, error) {
 	f.mu.Lock()
-	f.asked = append(f.asked, req.URL.Host)
+	f.hosts = append(f.hosts, req.URL.Host)
 	err, wait := f.down[req.URL.Host], f.slow[req.URL.Host]
 	f.mu.Unlock()
 	if err != nil {
@@ -40,19 +40,20 @@ func (f *fleet) RoundTrip(req *http.Request) (*http.Response, error) {
 	text, err := io.ReadAll(req.Body)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.read = append(f.read, string(text))
+	f.bodies = append(f.bodies, string(text))
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, err
 }
 
-func (f *fleet) took() []string {
+// takeHosts returns the hosts that were tried since its last call.
+func (f *fakeReplicas) takeHosts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := f.asked
-	f.asked = nil
+	out := f.hosts
+	f.hosts = nil
 	return out
 }
 
-func request(ctx context.Context, t *testing.T) *http.Request {
+func newRequest(ctx context.Context, t *testing.T) *http.Request {
 	t.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://of-nobody/x", strings.NewReader("body"))
 	if err != nil {
@@ -63,35 +64,34 @@ func request(ctx context.Context, t *testing.T) *http.Request {
 
 func send(t *testing.T, b *Balancer) error {
 	t.Helper()
-	res, err := b.RoundTrip(request(t.Context(), t))
+	res, err := b.RoundTrip(newRequest(t.Context(), t))
 	if err == nil {
 		_ = res.Body.Close()
 	}
 	return err
 }
 
-func TestBalancerTakesTurns(t *testing.T) {
+func TestBalancerSpreadsRequestsEvenly(t *testing.T) {
 	t.Parallel()
-	f := &fleet{}
+	f := &fakeReplicas{}
 	b := NewBalancer(f, time.Now, "a", "b", "c")
 	for range 6 {
 		if err := send(t, b); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got := f.took()
+	got := f.takeHosts()
 	slices.Sort(got)
 	if want := []string{"a", "a", "b", "b", "c", "c"}; !slices.Equal(got, want) {
-		t.Errorf("asked %v, want each twice", got)
+		t.Errorf("hosts tried = %v, want each twice", got)
 	}
 }
 
-// TestBalancerAvoidsTheBusy: one that answers nothing is not given ever more.
-func TestBalancerAvoidsTheBusy(t *testing.T) {
+func TestBalancerAvoidsAReplicaThatHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
-		f := &fleet{slow: map[string]chan struct{}{"a": stuck}}
+		f := &fakeReplicas{slow: map[string]chan struct{}{"a": stuck}}
 		b := NewBalancer(f, time.Now, "a", "b")
 		var all sync.WaitGroup
 		for range 10 {
@@ -103,43 +103,43 @@ func TestBalancerAvoidsTheBusy(t *testing.T) {
 			synctest.Wait()
 		}
 		stuckAt := 0
-		for _, at := range f.took() {
+		for _, at := range f.takeHosts() {
 			if at == "a" {
 				stuckAt++
 			}
 		}
 		if stuckAt != 1 {
-			t.Errorf("%d requests are with the one that does not answer, want 1", stuckAt)
+			t.Errorf("the hanging replica got %d requests, want 1", stuckAt)
 		}
 		close(stuck)
 		all.Wait()
 	})
 }
 
-// TestBalancerRests: a refused connection costs one try a second, and no request.
-func TestBalancerRests(t *testing.T) {
+// The request that was refused goes to the other replica, with its body.
+func TestBalancerSkipsARefusingReplicaDuringItsCooldown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fleet{down: map[string]error{"a": errRefused}}
+		f := &fakeReplicas{down: map[string]error{"a": errRefused}}
 		b := NewBalancer(f, time.Now, "a", "b")
 		for range 20 {
 			if err := send(t, b); err != nil {
 				t.Fatal(err)
 			}
 		}
-		count := func() (n int) {
-			for _, at := range f.took() {
+		triesOfA := func() (n int) {
+			for _, at := range f.takeHosts() {
 				if at == "a" {
 					n++
 				}
 			}
 			return n
 		}
-		if n := count(); n != 1 {
-			t.Errorf("the one that refuses was asked %d times within a second, want 1", n)
+		if n := triesOfA(); n != 1 {
+			t.Errorf("the refusing replica was tried %d times during the cooldown, want 1", n)
 		}
-		if len(f.read) != 20 || slices.ContainsFunc(f.read, func(s string) bool { return s != "body" }) {
-			t.Errorf("the other has read %q", f.read)
+		if len(f.bodies) != 20 || slices.ContainsFunc(f.bodies, func(s string) bool { return s != "body" }) {
+			t.Errorf("the healthy replica read %q, want 20 complete bodies", f.bodies)
 		}
 		time.Sleep(dialCooldown)
 		delete(f.down, "a")
@@ -148,16 +148,16 @@ func TestBalancerRests(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n := count(); n != 2 {
-			t.Errorf("the one that is back was asked %d times of 4", n)
+		if n := triesOfA(); n != 2 {
+			t.Errorf("the recovered replica got %d of 4 requests, want 2", n)
 		}
 	})
 }
 
-func TestBalancerGivesUp(t *testing.T) {
+func TestBalancerRetriesOnlyUnsentRepeatableRequests(t *testing.T) {
 	t.Parallel()
 	reset := &net.OpError{Op: "read", Net: "tcp", Err: errors.New("connection reset")}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, c := range []struct {
 		name  string
@@ -166,44 +166,43 @@ func TestBalancerGivesUp(t *testing.T) {
 		once  bool // the body can be read once only
 		tries int
 	}{
-		{name: "all refuse", ctx: t.Context(), down: map[string]error{"a": errRefused, "b": errRefused}, tries: 2},
-		{name: "it was sent", ctx: t.Context(), down: map[string]error{"a": reset, "b": reset}, tries: 1},
-		{name: "nobody waits", ctx: ended, down: map[string]error{"a": errRefused, "b": errRefused}, tries: 1},
-		{name: "nothing to send again", ctx: t.Context(), down: map[string]error{"a": errRefused, "b": errRefused}, once: true, tries: 1},
+		{name: "every replica refuses the connection", ctx: t.Context(), down: map[string]error{"a": errRefused, "b": errRefused}, tries: 2},
+		{name: "connection reset after sending", ctx: t.Context(), down: map[string]error{"a": reset, "b": reset}, tries: 1},
+		{name: "context canceled", ctx: canceled, down: map[string]error{"a": errRefused, "b": errRefused}, tries: 1},
+		{name: "body cannot be sent again", ctx: t.Context(), down: map[string]error{"a": errRefused, "b": errRefused}, once: true, tries: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			f := &fleet{down: c.down}
+			f := &fakeReplicas{down: c.down}
 			b := NewBalancer(f, time.Now, "a", "b")
-			req := request(c.ctx, t)
+			req := newRequest(c.ctx, t)
 			if c.once {
 				req.GetBody = nil
 			}
 			res, err := b.RoundTrip(req) //nolint:bodyclose // there is none
 			if res != nil || err == nil {
-				t.Errorf("answer %v, %v", res, err)
+				t.Errorf("RoundTrip = %v, %v; want an error", res, err)
 			}
-			if n := len(f.took()); n != c.tries {
+			if n := len(f.takeHosts()); n != c.tries {
 				t.Errorf("%d tries, want %d", n, c.tries)
 			}
 			if req.URL.Host != "of-nobody" {
-				t.Errorf("the request was changed: %v", req.URL)
+				t.Errorf("the caller's request was modified: URL = %v", req.URL)
 			}
 		})
 	}
 }
 
-// TestBalancerAsksTheLast: with all of them resting, one is asked all the same.
-func TestBalancerAsksTheLast(t *testing.T) {
+func TestBalancerStillTriesWhenAllReplicasAreInCooldown(t *testing.T) {
 	t.Parallel()
-	f := &fleet{down: map[string]error{"a": errRefused}}
+	f := &fakeReplicas{down: map[string]error{"a": errRefused}}
 	b := NewBalancer(f, time.Now, "a")
 	for range 3 {
 		if err := send(t, b); !errors.Is(err, errRefused) {
-			t.Fatal(err)
+			t.Fatalf("error = %v, want %v", err, errRefused)
 		}
 	}
-	if n := len(f.took()); n != 3 {
-		t.Errorf("asked %d times, want 3", n)
+	if n := len(f.takeHosts()); n != 3 {
+		t.Errorf("%d tries, want 3", n)
 	}
 }

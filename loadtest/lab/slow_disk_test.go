@@ -12,13 +12,13 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-// TestSlowDisk: the lab's word reaches syncs, and is taken back.
-func TestSlowDisk(t *testing.T) {
+// The lab writes the delay to a file, which SlowDisk reads on each sync.
+func TestSlowDiskDelaysSyncsOnlyDuringTheFault(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, slowDisk)
+	synctest.Test(t, checkSlowDisk)
 }
 
-func slowDisk(t *testing.T) {
+func checkSlowDisk(t *testing.T) {
 	t.Helper()
 	const delay = 30 * time.Millisecond
 	l := &Lab{dir: t.TempDir()}
@@ -26,35 +26,35 @@ func slowDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sync := func() time.Duration {
+	timeSync := func() time.Duration {
 		if _, err := f.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
-		began := time.Now()
+		start := time.Now()
 		if err := f.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		return time.Since(began)
+		return time.Since(start)
 	}
-	if took := sync(); took != 0 {
-		t.Errorf("a sync took %v, and nobody has slowed it", took)
+	if took := timeSync(); took != 0 {
+		t.Errorf("a sync took %v before the fault, want 0", took)
 	}
 	if err := l.setSyncDelay(t.Context(), delay); err != nil {
 		t.Fatal(err)
 	}
-	if took := sync(); took != delay {
-		t.Errorf("a slow sync took %v", took)
+	if took := timeSync(); took != delay {
+		t.Errorf("a slowed sync took %v, want %v", took, delay)
 	}
 	if err := l.Make(t.Context(), &scenario.Fault{Kind: scenario.FaultSlowDisk, For: time.Nanosecond, Delay: delay}); err != nil {
 		t.Fatal(err)
 	}
-	if took := sync(); took != 0 {
-		t.Errorf("a sync took %v after the fault", took)
+	if took := timeSync(); took != 0 {
+		t.Errorf("a sync took %v after the fault, want 0", took)
 	}
 	if err := os.WriteFile(filepath.Join(l.dir, delayFile), []byte("soon"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Sync(); err == nil {
-		t.Error("a delay that cannot be read is none")
+		t.Error("Sync succeeded although the delay file is invalid")
 	}
 }

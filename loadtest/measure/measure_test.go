@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// TestLoop: what ends within the window counts, and nothing else.
-func TestLoop(t *testing.T) {
+func TestLoopCountsOnlyOperationsThatEndInTheWindow(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -18,12 +17,13 @@ func TestLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		plan := Plan{Callers: 4, Warm: 95 * time.Millisecond, Window: time.Second}
 		s, err := Loop(t.Context(), plan, func(context.Context, int) (int, error) {
-			time.Sleep(10 * time.Millisecond) // the bubble's time: what an operation takes
+			time.Sleep(10 * time.Millisecond) // virtual time
 			return 3, nil
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
+		// 4 callers make 100 calls each in the window, and each call reports 3 operations.
 		if want := int64(4 * 100 * 3); s.Ops != want {
 			t.Errorf("ops = %d, want %d", s.Ops, want)
 		}
@@ -36,9 +36,8 @@ func TestLoop(t *testing.T) {
 	})
 }
 
-// TestLoopWaitsForTheFirst: a window in which nothing ended lasts until
-// something did, and not for ever.
-func TestLoopWaitsForTheFirst(t *testing.T) {
+// The extension is at most firstOpTimeout.
+func TestLoopExtendsAnEmptyWindowUntilAnOperationEnds(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -49,7 +48,7 @@ func TestLoopWaitsForTheFirst(t *testing.T) {
 	}{{7 * time.Second, 7 * time.Second, 1}, {firstOpTimeout + 2*time.Second, firstOpTimeout + time.Second, 0}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, err := Loop(t.Context(), Plan{Callers: 1, Window: time.Second}, func(context.Context, int) (int, error) {
-				time.Sleep(c.takes) // the bubble's time
+				time.Sleep(c.takes) // virtual time
 				return 1, nil
 			})
 			if err != nil || s.Ops != c.ops || s.Seconds != c.window.Seconds() {
@@ -59,7 +58,7 @@ func TestLoopWaitsForTheFirst(t *testing.T) {
 	}
 }
 
-func TestLoopFails(t *testing.T) {
+func TestLoopReturnsOperationContextAndProcessErrors(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -70,7 +69,7 @@ func TestLoopFails(t *testing.T) {
 		if caller == 5 {
 			return 0, broken
 		}
-		<-ctx.Done() // the others are let go
+		<-ctx.Done() // the failure must cancel the other callers
 		return 0, ctx.Err()
 	})
 	if !errors.Is(err, broken) {
@@ -83,7 +82,7 @@ func TestLoopFails(t *testing.T) {
 	}
 	for _, plan := range []Plan{{Callers: 1, ServerPID: 1 << 30}, {Callers: 1, DatabasePID: 1 << 30}} {
 		if _, err := Loop(t.Context(), plan, func(context.Context, int) (int, error) { return 1, nil }); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("error = %v: the CPU time of no process was read", err)
+			t.Errorf("error = %v, want ErrNotExist for an unknown PID", err)
 		}
 	}
 }

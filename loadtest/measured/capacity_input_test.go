@@ -20,23 +20,24 @@ const rounds = 300
 
 var stores = []string{capacity.StoreEmbedded, capacity.StorePostgreSQL, capacity.StoreCockroachDB}
 
-// TestAnyReportIsMeasuredOrRefused: whatever a report says, nothing panics, and
-// what is planned can be told.
-func TestAnyReportIsMeasuredOrRefused(t *testing.T) {
+// measured.Of extracts a capacity model's inputs from a load test report. For any report,
+// it must return ErrNotEnough or a result. Results and plans must encode as JSON, which
+// fails for NaN and infinity.
+func TestRandomReportsGiveFiniteFiguresOrErrNotEnough(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 9))
 	planned := 0
 	for range rounds {
-		m, err := measured.Of(anyReport(r))
+		m, err := measured.Of(randomReport(r))
 		if err != nil {
 			if !errors.Is(err, measured.ErrNotEnough) {
-				t.Fatalf("seed %d: %v", seed, err)
+				t.Fatalf("seed %d: error = %v, want ErrNotEnough", seed, err)
 			}
 			continue
 		}
 		if _, err := json.Marshal(m); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: encode the measurements: %v", seed, err)
 		}
 		p, err := capacity.Of(capacity.Demand{Peak: math.Pow(10, 1+5*r.Float64()), Retention: time.Duration(1+r.IntN(40*24)) * time.Hour}, m)
 		if err != nil {
@@ -44,20 +45,20 @@ func TestAnyReportIsMeasuredOrRefused(t *testing.T) {
 		}
 		planned++
 		if _, err := json.Marshal(p); err != nil {
-			t.Fatalf("seed %d: %v", seed, err)
+			t.Fatalf("seed %d: encode the plan: %v", seed, err)
 		}
 	}
 	if planned < rounds/60 {
-		t.Errorf("seed %d: only %d plans", seed, planned)
+		t.Errorf("seed %d: %d reports gave a plan, want at least %d for the test to be meaningful", seed, planned, rounds/60)
 	}
 }
 
-// wild is what a counter of a report that was made up may be.
-func wild(r *rand.Rand) float64 {
+// randomCounter returns a counter value, often an extreme one.
+func randomCounter(r *rand.Rand) float64 {
 	return []float64{0, 1e-300, 1, 100 * r.Float64(), 1e6 * r.Float64(), 1e6 * r.Float64(), 1e15}[r.IntN(7)]
 }
 
-func anyReport(r *rand.Rand) *report.Report {
+func randomReport(r *rand.Rand) *report.Report {
 	result := r.IntN(100)
 	x := &report.Report{Version: report.Version}
 	x.Scenario.Streams = []scenario.Stream{{
@@ -65,61 +66,61 @@ func anyReport(r *rand.Rand) *report.Report {
 		Work: scenario.WorkComplete, ResultBytes: &result, Share: float64(r.IntN(2)),
 	}}
 	x.Server.Store, x.Server.Cores = stores[r.IntN(3)], r.IntN(8)
-	if rest := wild(r) - 0.1; r.IntN(2) == 0 {
+	if rest := randomCounter(r) - 0.1; r.IntN(2) == 0 {
 		x.Server.Rest = &rest
 	}
 	for i := range r.IntN(6) {
-		n := int64(min(wild(r), 1e9))
+		n := int64(min(randomCounter(r), 1e9))
 		s := report.Stage{KeptUp: true, From: time.Duration(i) * 10 * time.Second, Seconds: []float64{0, 1e-9, 10, 10, 10}[r.IntN(5)]}
 		s.Streams = []report.Stream{{Tally: report.Tally{Answered: n, InTime: n, Completed: r.Int64N(n + 1), Takeovers: r.Int64N(5), Decisions: map[string]int64{"GRANTED": r.Int64N(n + 1)}}}}
-		s.Costs = report.Costs{ServerCPU: wild(r), RPCs: wild(r), Trips: wild(r), TripSeconds: wild(r), DatabaseCPU: wild(r), Written: wild(r), NetworkIn: wild(r)}
+		s.Costs = report.Costs{ServerCPU: randomCounter(r), RPCs: randomCounter(r), Trips: randomCounter(r), TripSeconds: randomCounter(r), DatabaseCPU: randomCounter(r), Written: randomCounter(r), NetworkIn: randomCounter(r)}
 		x.Stages = append(x.Stages, s)
 	}
 	for i := range r.IntN(30) {
 		x.Usage = append(x.Usage, report.Usage{
-			At: time.Duration(i*2)*time.Second + time.Duration(r.IntN(1000)), CPU: wild(r), Memory: wild(r), FilterBytes: wild(r),
-			Records: wild(r), Disk: wild(r), RPCs: wild(r), Trips: wild(r), Answered: int64(wild(r)),
+			At: time.Duration(i*2)*time.Second + time.Duration(r.IntN(1000)), CPU: randomCounter(r), Memory: randomCounter(r), FilterBytes: randomCounter(r),
+			Records: randomCounter(r), Disk: randomCounter(r), RPCs: randomCounter(r), Trips: randomCounter(r), Answered: int64(randomCounter(r)),
 		})
 	}
 	return x
 }
 
-// TestMeasure is of one stage by hand.
-func TestMeasure(t *testing.T) {
+func TestOfDerivesPerClaimCostsFromOneStage(t *testing.T) {
 	t.Parallel()
-	r := byHand()
+	r := oneStageReport()
 	m, err := measured.Of(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := m.Levels[0]
+	level := m.Levels[0]
 	// 9000 claims in 10 s with 4500 new events, all completed: 1.5 items a claim.
 	if m.Duplicates != 0.5 || m.RateMost != 900 || m.ClaimsPerCallMax != 200/1.5 || !m.CallsBounded || m.ResultBytes != 64 || *m.Rest != 0 ||
-		l.Trips != 0.1 || l.TripTime != 10*time.Millisecond || l.Written != 100 || len(m.Points) != 1 || m.Points[0].Calls != 45 || m.Points[0].ServerCPU != 0.2 {
-		t.Errorf("%+v", m)
+		level.Trips != 0.1 || level.TripTime != 10*time.Millisecond || level.Written != 100 || len(m.Points) != 1 || m.Points[0].Calls != 45 || m.Points[0].ServerCPU != 0.2 {
+		t.Errorf("measurements = %+v, want the report's totals divided by its 9000 claims or its 10 s", m)
 	}
 	if !slices.Contains(m.Doubts, "the run was interrupted") {
-		t.Errorf("%q", m.Doubts)
+		t.Errorf("caveats = %q, want one about the interruption", m.Doubts)
 	}
-	r.Scenario.Streams[0].Call = scenario.CallSDK // 9000 ÷ 450 in a call, and twice that
+	r.Scenario.Streams[0].Call = scenario.CallSDK // the limit is twice the observed 9000 ÷ 450 claims per call
 	if m, err = measured.Of(r); err != nil || m.ClaimsPerCallMax != 40 || m.CallsBounded {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("SDK calls: %+v, %v; want ClaimsPerCallMax 40, unbounded", m, err)
 	}
-	r.Scenario.Streams[0].Call, r.Scenario.Streams[0].BatchMax = scenario.CallBatch, 10 // it had 20 in a call
+	r.Scenario.Streams[0].Call, r.Scenario.Streams[0].BatchMax = scenario.CallBatch, 10 // the observed 20 claims per call exceed batch_max
 	if m, err = measured.Of(r); err != nil || m.ClaimsPerCallMax != 20 {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("small batch_max: %+v, %v; want ClaimsPerCallMax 20", m, err)
 	}
 	r.Scenario.Streams[0].Work = scenario.WorkClaim // it stores no results
 	if m, err = measured.Of(r); err != nil || m.ResultBytes != 0 {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("claims only: %+v, %v; want ResultBytes 0", m, err)
 	}
 	r.Stages[0].KeptUp = false
 	if _, err = measured.Of(r); !errors.Is(err, measured.ErrNotEnough) {
-		t.Error(err)
+		t.Errorf("no stage kept up: error = %v, want ErrNotEnough", err)
 	}
 }
 
-func byHand() *report.Report {
+// oneStageReport is an interrupted run at 900 claims/s for 10 s, half of them duplicates.
+func oneStageReport() *report.Report {
 	result, rest := 64, -0.001
 	r := &report.Report{Interrupted: true, Server: report.Server{Store: "embedded", Cores: 2, Rest: &rest}}
 	r.Scenario.Streams = []scenario.Stream{{Call: scenario.CallBatch, BatchMax: 200, Work: scenario.WorkComplete, ResultBytes: &result, Share: 1}}
@@ -131,7 +132,9 @@ func byHand() *report.Report {
 	return r
 }
 
-func TestPointsDescribeTheirClients(t *testing.T) {
+// A point records how many SDK clients made its load, if all of its streams agree. It also
+// records whether each client was busy enough to use a streaming RPC.
+func TestPointRecordsClientCountAndUseOfStreaming(t *testing.T) {
 	t.Parallel()
 	sdk := func(clients int, stages ...string) scenario.Stream {
 		return scenario.Stream{Call: scenario.CallSDK, Clients: clients, Stages: stages}
@@ -147,23 +150,22 @@ func TestPointsDescribeTheirClients(t *testing.T) {
 		"slow clients":  {[]scenario.Stream{sdk(2)}, 2, false},
 		"mixed":         {[]scenario.Stream{sdk(2), sdk(3)}, 0, false},
 	} {
-		r := byHand()
+		r := oneStageReport()
 		r.Scenario.Streams, r.Stages[0].Costs.DatabaseCPU = c.traffic, 5
 		m, err := measured.Of(r)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if p := m.Points[0]; p.Clients != c.clients || p.Streams != c.streams || p.DatabaseCPU != 0.5 || m.Levels[0].Calls != 0.05 {
-			t.Errorf("%s: %+v, %+v", name, p, m.Levels)
+			t.Errorf("%s: point %+v, levels %+v; want %d clients, streams %v, 0.5 database cores and 0.05 calls per claim", name, p, m.Levels, c.clients, c.streams)
 		}
 	}
 }
 
-// TestRecordSizeIsTakenAfterCompactions simulates records that take 300 bytes until every eighth
-// flush compresses them to 200.
+// The simulated records take 300 bytes until every eighth flush compacts them to 200.
 func TestRecordSizeIsTakenAfterCompactions(t *testing.T) {
 	t.Parallel()
-	r := byHand()
+	r := oneStageReport()
 	for i := range 69 {
 		flushes := i / 3
 		r.Usage = append(r.Usage, report.Usage{At: time.Hour, Records: float64(i * 1000), Disk: float64(3000 * (200*flushes + 100*(flushes%8)))})

@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// TestOnlyAReachedKneeLimitsThePlan plans 20,000 claims/s from a run at 900/s.
-// At 222 µs per claim, the peak takes 7.4 vCPU at 60 % utilisation.
+// The knee is the highest rate that a ramp sustained, and Broke is the rate at which it
+// failed, if it did. The test plans 20,000 claims/s from a run at 900/s. At 222 µs per
+// claim, that takes 7.4 vCPU at 60 % utilization. A knee near 900/s on two cores needs far more.
 func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -23,7 +24,7 @@ func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 		"not reached": {&report.Knee{Rate: 900}, 8},
 		"reached":     {&report.Knee{Rate: 900, Broke: 1000}, 128},
 	} {
-		r := byHand()
+		r := oneStageReport()
 		r.Knee, r.Stages[0].Costs.RPCs = c.knee, 13_500 // unbatched
 		m, err := measured.Of(r)
 		if err != nil {
@@ -39,24 +40,24 @@ func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 	}
 }
 
-// TestContradictedKneeIsACaveat covers a ramp that was disturbed by other processes.
+// A ramp that failed below a rate that the run sustained was disturbed by other processes.
 func TestContradictedKneeIsACaveat(t *testing.T) {
 	t.Parallel()
 	for broke, caveats := range map[float64]int{500: 1, 1000: 0} { // the run sustained 900/s
-		r := byHand()
+		r := oneStageReport()
 		r.Interrupted, r.Knee = false, &report.Knee{Rate: 450, Broke: broke}
 		m, err := measured.Of(r)
 		if err != nil || m.Knee != 450 || m.KneeLowerBound || len(m.Doubts) != caveats {
-			t.Errorf("failed at %v/s: %+v, %v", broke, m, err)
+			t.Errorf("ramp failed at %v/s: %+v, %v; want a reached knee of 450 and %d caveats", broke, m, err, caveats)
 		}
 	}
 }
 
-// TestStagesAfterAnUnreachedKnee checks the evidence of later stages: one that kept up
-// raises the lower bound, and one that did not becomes a caveat.
-func TestStagesAfterAnUnreachedKnee(t *testing.T) {
+// A stage that kept up raises the knee's lower bound. Of the stages that did not, the
+// slowest one above that bound becomes a caveat.
+func TestLaterStagesRefineAnUnreachedKnee(t *testing.T) {
 	t.Parallel()
-	r := byHand()
+	r := oneStageReport()
 	r.Knee = &report.Knee{Rate: 450}
 	for name, offered := range map[string]float64{"hiccup": 200, "overload": 1800, "flood": 3600} {
 		r.Stages = append(r.Stages, report.Stage{Name: name, Seconds: 10, Streams: []report.Stream{{Offered: offered}}})
@@ -70,7 +71,7 @@ func TestStagesAfterAnUnreachedKnee(t *testing.T) {
 	}
 	for stage, want := range map[string]bool{"hiccup": false, "overload": true, "flood": false} {
 		if slices.ContainsFunc(m.Doubts, func(d string) bool { return strings.Contains(d, stage) }) != want {
-			t.Errorf("stage %s in %q, want %v", stage, m.Doubts, want)
+			t.Errorf("stage %s: caveats = %q, want it mentioned = %v", stage, m.Doubts, want)
 		}
 	}
 }

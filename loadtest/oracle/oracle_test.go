@@ -10,11 +10,11 @@ import (
 	"github.com/warifu/warifu/loadtest/oracle"
 )
 
-// result is what attempts store: a text that names event and fence.
+// result is the result that the holder of a fencing token stores for event n.
 func result(n uint64, fence int64) []byte { return fmt.Appendf(nil, "%d by %d", n, fence) }
 
-// step is one thing that a history tells the oracle about event 7. Times are in
-// seconds.
+// step reports one request or response about event 7 to the oracle. The constructors
+// below take the times of the request and of the response, in seconds.
 type step func(o *oracle.Oracle) *oracle.Violation
 
 func secs(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
@@ -24,7 +24,7 @@ func claim(sent, answered float64, c oracle.Claim) step {
 	return func(o *oracle.Oracle) *oracle.Violation { return o.Claimed(7, &c) }
 }
 
-// granted is a grant with a lease of 10 s to the attempt that the fence names.
+// granted is a grant with a lease of 10 s. Each fencing token has a different attempt ID.
 func granted(sent, answered float64, fence int64) step {
 	return claim(sent, answered, oracle.Claim{Answer: oracle.Granted, Word: "GRANTED", Fence: fence, Attempt: [16]byte{byte(fence)}, Lease: 10 * time.Second})
 }
@@ -33,6 +33,7 @@ func grantedTo(attempt byte, sent, answered float64, fence int64) step {
 	return claim(sent, answered, oracle.Claim{Answer: oracle.Granted, Word: "GRANTED", Fence: fence, Attempt: [16]byte{attempt}, Lease: 10 * time.Second})
 }
 
+// replayed is a DUPLICATE response with the result of the given fencing token.
 func replayed(sent, answered float64, fence int64) step {
 	return claim(sent, answered, oracle.Claim{Answer: oracle.Duplicate, Word: "DUPLICATE", Result: result(7, fence)})
 }
@@ -42,87 +43,87 @@ func answered(a oracle.Answer, sent, at float64) step {
 	return claim(sent, at, oracle.Claim{Answer: a, Word: word})
 }
 
-func asking(o *oracle.Oracle) *oracle.Violation     { o.Asking(7); return nil }
-func completing(o *oracle.Oracle) *oracle.Violation { o.Completing(7); return nil }
+func claimSent(o *oracle.Oracle) *oracle.Violation      { o.Asking(7); return nil }
+func completionSent(o *oracle.Oracle) *oracle.Violation { o.Completing(7); return nil }
 
-func ended(sent, at float64, fence int64, acknowledged bool) step {
+func completionReturned(sent, at float64, fence int64, acknowledged bool) step {
 	return func(o *oracle.Oracle) *oracle.Violation {
 		return o.Completed(7, &oracle.Completion{Sent: secs(sent), Answered: secs(at), Fence: fence, Acknowledged: acknowledged})
 	}
 }
 
-// all is steps as one, of which the last may be wrong.
-func all(steps ...step) []step { return steps }
+func history(steps ...step) []step { return steps }
 
-// done is an event that fence 10 won and completed.
-func done(more ...step) []step {
-	return append(all(asking, granted(1, 2, 10), completing, ended(2, 3, 10, true)), more...)
+// afterCompletion is a history in which token 10 is granted and completes at 3 s, and then more.
+func afterCompletion(more ...step) []step {
+	return append(history(claimSent, granted(1, 2, 10), completionSent, completionReturned(2, 3, 10, true)), more...)
 }
 
-// TestRules: each history is legal, or its last step breaks the rule.
-func TestRules(t *testing.T) {
+// A row without a rule is a legal history. In the others, the last step breaks the rule,
+// and the violation's text contains wantText.
+func TestOracleFlagsExactlyTheIllegalHistories(t *testing.T) {
 	t.Parallel()
 	failed := func(sent, at float64) step { return answered(oracle.Failed, sent, at) }
 	for name, tt := range map[string]struct {
-		steps []step
-		rule  string
-		what  string
+		steps    []step
+		rule     string
+		wantText string
 	}{
-		"one grant":                         {steps: all(asking, granted(1, 2, 10))},
-		"fence 0":                           {all(asking, granted(1, 2, 0)), oracle.RuleFence, "fence 0"},
-		"own grant again":                   {steps: all(asking, granted(1, 2, 10), asking, granted(3, 4, 10))},
-		"own grant with another fence":      {all(asking, granted(1, 2, 10), asking, grantedTo(10, 3, 4, 11)), oracle.RuleFence, "one attempt"},
-		"two grants within a lease":         {all(asking, granted(1, 2, 10), asking, granted(9, 10.9, 11)), oracle.RuleOneWinner, "100ms before"},
-		"the same, overlapping":             {all(asking, asking, granted(1, 2, 10), granted(1, 2, 11)), oracle.RuleOneWinner, ""},
-		"takeover":                          {steps: all(asking, granted(1, 2, 10), asking, granted(9, 11, 11))},
-		"takeover whose answer came first":  {steps: all(asking, asking, granted(12, 13, 11), granted(1, 14, 10))},
-		"no takeover, answers out of order": {all(asking, asking, granted(8, 9, 11), granted(1, 14, 10)), oracle.RuleOneWinner, "2s before"},
-		"two attempts, one fence":           {all(asking, granted(1, 2, 10), asking, grantedTo(9, 20, 21, 10)), oracle.RuleFence, "two attempts"},
-		"a smaller fence":                   {all(asking, granted(1, 2, 10), asking, granted(20, 21, 9)), oracle.RuleFence, "fence 9 was granted after 10"},
-		"a smaller fence, answered late":    {steps: all(asking, granted(1, 2, 10), asking, asking, granted(13, 14, 12), granted(3, 24, 11), asking)},
+		"one grant":                         {steps: history(claimSent, granted(1, 2, 10))},
+		"fence 0":                           {history(claimSent, granted(1, 2, 0)), oracle.RuleFence, "fence 0"},
+		"own grant again":                   {steps: history(claimSent, granted(1, 2, 10), claimSent, granted(3, 4, 10))},
+		"own grant with another fence":      {history(claimSent, granted(1, 2, 10), claimSent, grantedTo(10, 3, 4, 11)), oracle.RuleFence, "one attempt"},
+		"two grants within a lease":         {history(claimSent, granted(1, 2, 10), claimSent, granted(9, 10.9, 11)), oracle.RuleOneWinner, "100ms before"},
+		"two grants to concurrent claims":   {history(claimSent, claimSent, granted(1, 2, 10), granted(1, 2, 11)), oracle.RuleOneWinner, ""},
+		"takeover":                          {steps: history(claimSent, granted(1, 2, 10), claimSent, granted(9, 11, 11))},
+		"takeover whose answer came first":  {steps: history(claimSent, claimSent, granted(12, 13, 11), granted(1, 14, 10))},
+		"no takeover, answers out of order": {history(claimSent, claimSent, granted(8, 9, 11), granted(1, 14, 10)), oracle.RuleOneWinner, "2s before"},
+		"two attempts, one fence":           {history(claimSent, granted(1, 2, 10), claimSent, grantedTo(9, 20, 21, 10)), oracle.RuleFence, "two attempts"},
+		"a smaller fence":                   {history(claimSent, granted(1, 2, 10), claimSent, granted(20, 21, 9)), oracle.RuleFence, "fence 9 was granted after 10"},
+		"a smaller fence, answered late":    {steps: history(claimSent, granted(1, 2, 10), claimSent, claimSent, granted(13, 14, 12), granted(3, 24, 11), claimSent)},
 		"a smaller fence, sent late": {
-			all(asking, granted(1, 2, 10), asking, granted(13, 14, 12), asking, granted(15, 24, 11)), oracle.RuleFence, "fence 11",
+			history(claimSent, granted(1, 2, 10), claimSent, granted(13, 14, 12), claimSent, granted(15, 24, 11)), oracle.RuleFence, "fence 11",
 		},
-		"grant after completion":            {done(asking, granted(4, 5, 11)), oracle.RuleCompleted, "1s after its completion"},
-		"grant after completion and lapse":  {done(asking, granted(40, 50, 11)), oracle.RuleCompleted, ""},
-		"in progress, overlapping":          {steps: done(answered(oracle.InProgress, 2.5, 5))},
-		"in progress after completion":      {done(answered(oracle.InProgress, 4, 5)), oracle.RuleCompleted, "IN_PROGRESS 1s after"},
-		"in doubt after completion":         {done(answered(oracle.InDoubt, 40, 50)), oracle.RuleCompleted, "IN_DOUBT"},
-		"replay":                            {steps: done(replayed(4, 5, 10))},
-		"replay of other bytes":             {done(replayed(4, 5, 11)), oracle.RuleReplay, "fence 10"},
-		"replay of nothing":                 {done(claim(4, 5, oracle.Claim{Answer: oracle.Duplicate})), oracle.RuleReplay, "0 bytes"},
-		"omitted":                           {steps: done(claim(4, 5, oracle.Claim{Answer: oracle.Duplicate, Omitted: true}))},
-		"replay before it is acknowledged":  {steps: all(asking, granted(1, 2, 10), completing, asking, replayed(1, 3, 10))},
-		"duplicate from nowhere":            {all(asking, replayed(1, 2, 10)), oracle.RuleUnfounded, ""},
-		"duplicate of work":                 {all(asking, granted(1, 2, 10), asking, replayed(3, 4, 10)), oracle.RuleUnfounded, ""},
-		"a failed claim completes nothing":  {all(asking, failed(1, 2), asking, replayed(3, 4, 10)), oracle.RuleUnfounded, ""},
-		"duplicate after a lost completion": {steps: all(asking, granted(1, 2, 10), completing, ended(2, 5, 10, false), asking, replayed(6, 7, 10))},
+		"grant after completion":                  {afterCompletion(claimSent, granted(4, 5, 11)), oracle.RuleCompleted, "1s after its completion"},
+		"grant after completion and lease expiry": {afterCompletion(claimSent, granted(40, 50, 11)), oracle.RuleCompleted, ""},
+		"in progress, overlapping":                {steps: afterCompletion(answered(oracle.InProgress, 2.5, 5))},
+		"in progress after completion":            {afterCompletion(answered(oracle.InProgress, 4, 5)), oracle.RuleCompleted, "IN_PROGRESS 1s after"},
+		"in doubt after completion":               {afterCompletion(answered(oracle.InDoubt, 40, 50)), oracle.RuleCompleted, "IN_DOUBT"},
+		"replay":                                  {steps: afterCompletion(replayed(4, 5, 10))},
+		"replay of other bytes":                   {afterCompletion(replayed(4, 5, 11)), oracle.RuleReplay, "fence 10"},
+		"replay of an empty result":               {afterCompletion(claim(4, 5, oracle.Claim{Answer: oracle.Duplicate})), oracle.RuleReplay, "0 bytes"},
+		"replay with the result omitted":          {steps: afterCompletion(claim(4, 5, oracle.Claim{Answer: oracle.Duplicate, Omitted: true}))},
+		"replay before it is acknowledged":        {steps: history(claimSent, granted(1, 2, 10), completionSent, claimSent, replayed(1, 3, 10))},
+		"duplicate of an event never granted":     {history(claimSent, replayed(1, 2, 10)), oracle.RuleUnfounded, ""},
+		"duplicate of an event still in progress": {history(claimSent, granted(1, 2, 10), claimSent, replayed(3, 4, 10)), oracle.RuleUnfounded, ""},
+		"a failed claim completes nothing":        {history(claimSent, failed(1, 2), claimSent, replayed(3, 4, 10)), oracle.RuleUnfounded, ""},
+		"duplicate after a lost completion":       {steps: history(claimSent, granted(1, 2, 10), completionSent, completionReturned(2, 5, 10, false), claimSent, replayed(6, 7, 10))},
 		"grant after a duplicate was seen": {
-			all(asking, granted(1, 2, 10), completing, ended(2, 5, 10, false), asking, replayed(6, 7, 10), asking, granted(20, 21, 11)),
+			history(claimSent, granted(1, 2, 10), completionSent, completionReturned(2, 5, 10, false), claimSent, replayed(6, 7, 10), claimSent, granted(20, 21, 11)),
 			oracle.RuleCompleted, "",
 		},
-		"grant after a lost completion":        {steps: all(asking, granted(1, 2, 10), completing, ended(2, 5, 10, false), asking, granted(12, 13, 11))},
-		"late completion without a takeover":   {steps: all(asking, granted(1, 2, 10), completing, ended(30, 31, 10, true), asking, replayed(32, 33, 10))},
-		"late completion of the loser refused": {steps: all(asking, granted(1, 2, 10), asking, granted(12, 13, 11), completing, ended(14, 15, 10, false))},
-		"late completion of the loser": {
-			all(asking, granted(1, 2, 10), asking, granted(12, 13, 11), completing, ended(14, 15, 10, true)), oracle.RuleOneWinner, "before it was sent",
+		"grant after a lost completion":              {steps: history(claimSent, granted(1, 2, 10), completionSent, completionReturned(2, 5, 10, false), claimSent, granted(12, 13, 11))},
+		"late completion without a takeover":         {steps: history(claimSent, granted(1, 2, 10), completionSent, completionReturned(30, 31, 10, true), claimSent, replayed(32, 33, 10))},
+		"superseded attempt's completion is refused": {steps: history(claimSent, granted(1, 2, 10), claimSent, granted(12, 13, 11), completionSent, completionReturned(14, 15, 10, false))},
+		"superseded attempt's completion is accepted": {
+			history(claimSent, granted(1, 2, 10), claimSent, granted(12, 13, 11), completionSent, completionReturned(14, 15, 10, true)), oracle.RuleOneWinner, "before it was sent",
 		},
 		"two completions": {
-			all(asking, granted(1, 2, 10), completing, asking, granted(12, 13, 11), completing, ended(2, 14, 10, true), ended(13, 15, 11, true)),
+			history(claimSent, granted(1, 2, 10), completionSent, claimSent, granted(12, 13, 11), completionSent, completionReturned(2, 14, 10, true), completionReturned(13, 15, 11, true)),
 			oracle.RuleOneWinner, "both acknowledged",
 		},
-		"one completion twice":            {steps: done(ended(4, 5, 10, true))},
-		"replay of the loser":             {all(asking, granted(1, 2, 10), asking, granted(12, 13, 11), completing, ended(14, 15, 11, true), asking, replayed(16, 17, 10)), oracle.RuleReplay, ""},
-		"mismatch":                        {all(asking, answered(oracle.Unexpected, 1, 2)), oracle.RuleUnexpected, "MISMATCH"},
-		"in doubt when the lease lapsed":  {steps: all(asking, granted(1, 2, 10), asking, answered(oracle.InDoubt, 9, 11))},
-		"in doubt before":                 {all(asking, granted(1, 2, 10), asking, answered(oracle.InDoubt, 9, 10.9)), oracle.RuleUnexpected, "IN_DOUBT"},
-		"in doubt with an unknown grant":  {steps: all(asking, failed(1, 2), asking, answered(oracle.InDoubt, 33, 34))},
-		"in doubt with a grant under way": {steps: all(asking, asking, answered(oracle.InDoubt, 33, 34))},
-		"in doubt at once":                {all(asking, answered(oracle.InDoubt, 1, 2)), oracle.RuleUnexpected, ""},
+		"one completion twice":                    {steps: afterCompletion(completionReturned(4, 5, 10, true))},
+		"replay of a superseded attempt's result": {history(claimSent, granted(1, 2, 10), claimSent, granted(12, 13, 11), completionSent, completionReturned(14, 15, 11, true), claimSent, replayed(16, 17, 10)), oracle.RuleReplay, ""},
+		"mismatch":                              {history(claimSent, answered(oracle.Unexpected, 1, 2)), oracle.RuleUnexpected, "MISMATCH"},
+		"in doubt after the lease expired":      {steps: history(claimSent, granted(1, 2, 10), claimSent, answered(oracle.InDoubt, 9, 11))},
+		"in doubt before the lease expired":     {history(claimSent, granted(1, 2, 10), claimSent, answered(oracle.InDoubt, 9, 10.9)), oracle.RuleUnexpected, "IN_DOUBT"},
+		"in doubt with an unknown grant":        {steps: history(claimSent, failed(1, 2), claimSent, answered(oracle.InDoubt, 33, 34))},
+		"in doubt with another claim in flight": {steps: history(claimSent, claimSent, answered(oracle.InDoubt, 33, 34))},
+		"in doubt on the first claim":           {history(claimSent, answered(oracle.InDoubt, 1, 2)), oracle.RuleUnexpected, ""},
 		"after an unprotected run": {
-			steps: all(asking, answered(oracle.Unprotected, 1, 2), asking, replayed(3, 4, 99), asking, granted(5, 6, 10)),
+			steps: history(claimSent, answered(oracle.Unprotected, 1, 2), claimSent, replayed(3, 4, 99), claimSent, granted(5, 6, 10)),
 		},
-		"two winners beside a failure": {all(asking, failed(0, 1), asking, granted(1, 2, 10), asking, granted(3, 4, 11)), oracle.RuleOneWinner, ""},
+		"two grants after a failed claim": {history(claimSent, failed(0, 1), claimSent, granted(1, 2, 10), claimSent, granted(3, 4, 11)), oracle.RuleOneWinner, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -136,28 +137,28 @@ func TestRules(t *testing.T) {
 			}
 			switch {
 			case tt.rule == "" && last != nil:
-				t.Errorf("a legal history breaks %+v", last)
-			case tt.rule != "" && (last == nil || last.Rule != tt.rule || last.Event != 7 || !strings.Contains(last.What, tt.what)):
-				t.Errorf("got %+v, want %q: %q", last, tt.rule, tt.what)
+				t.Errorf("violation %+v in a legal history", last)
+			case tt.rule != "" && (last == nil || last.Rule != tt.rule || last.Event != 7 || !strings.Contains(last.What, tt.wantText)):
+				t.Errorf("violation = %+v, want rule %q with text %q", last, tt.rule, tt.wantText)
 			}
 		})
 	}
 }
 
-// TestLosers: events that nobody won are told of when they are settled, unless
-// somebody may have won unheard.
-func TestLosers(t *testing.T) {
+// Settle finalizes events. It does not report an event that may have had a grant which
+// the oracle did not see.
+func TestSettleReportsEventsThatWereNeverGranted(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		steps []step
 		want  int
 	}{
-		"never asked":             {},
-		"everybody was refused":   {all(asking, answered(oracle.InProgress, 1, 2), asking, answered(oracle.InProgress, 3, 4)), 1},
-		"a winner":                {all(asking, answered(oracle.InProgress, 1, 2), asking, granted(1, 2, 10)), 0},
-		"a failure":               {all(asking, answered(oracle.Failed, 1, 2), asking, answered(oracle.InProgress, 3, 4)), 0},
-		"unprotected":             {all(asking, answered(oracle.Unprotected, 1, 2)), 0},
-		"one that still is asked": {all(asking, answered(oracle.InProgress, 1, 2), asking), 0},
+		"never claimed":           {},
+		"every claim was refused": {history(claimSent, answered(oracle.InProgress, 1, 2), claimSent, answered(oracle.InProgress, 3, 4)), 1},
+		"one claim was granted":   {history(claimSent, answered(oracle.InProgress, 1, 2), claimSent, granted(1, 2, 10)), 0},
+		"one claim failed":        {history(claimSent, answered(oracle.Failed, 1, 2), claimSent, answered(oracle.InProgress, 3, 4)), 0},
+		"unprotected":             {history(claimSent, answered(oracle.Unprotected, 1, 2)), 0},
+		"one claim is in flight":  {history(claimSent, answered(oracle.InProgress, 1, 2), claimSent), 0},
 	} {
 		o := oracle.New(result)
 		for _, do := range tt.steps {
@@ -166,22 +167,23 @@ func TestLosers(t *testing.T) {
 		got := 0
 		o.Settle(oracle.All, func(n uint64) {
 			if n != 7 {
-				t.Errorf("%s: event %d", name, n)
+				t.Errorf("%s: reported event %d, want 7", name, n)
 			}
 			got++
 		})
 		if got != tt.want || o.Known() != 0 {
-			t.Errorf("%s: %d losers, want %d; %d events known", name, got, tt.want, o.Known())
+			t.Errorf("%s: %d events reported, want %d; %d events known, want 0", name, got, tt.want, o.Known())
 		}
 	}
 }
 
-// TestSettle: what is settled is forgotten in whole chunks, says nothing more, and is
-// not remembered again; what is under way is awaited.
-func TestSettle(t *testing.T) {
+// Settle discards events in chunks of 1024, and ignores later calls about them. It keeps
+// a chunk that has a call in flight. A second grant shows whether an event is still
+// tracked: only then is it a violation.
+func TestSettleDiscardsOnlyWholeIdleChunks(t *testing.T) {
 	t.Parallel()
 	o := oracle.New(result)
-	none := func(n uint64) { t.Errorf("event %d lost", n) }
+	none := func(n uint64) { t.Errorf("event %d was reported as never granted", n) }
 	grant := func(n uint64, fence int64) *oracle.Violation {
 		o.Asking(n)
 		return o.Claimed(n, &oracle.Claim{Sent: 1, Answered: 2, Answer: oracle.Granted, Fence: fence, Lease: time.Hour, Attempt: [16]byte{byte(fence)}})
@@ -193,29 +195,29 @@ func TestSettle(t *testing.T) {
 	}
 	o.Asking(10)
 	if o.Settle(3000, none); o.Known() != 4*1024 {
-		t.Errorf("%d events known, want the chunk that is asked for and those of 2048 and more", o.Known())
+		t.Errorf("%d events known, want 4 chunks: the one with a claim in flight, and those from 2048 on", o.Known())
 	}
 	if v := grant(10, 2); v == nil {
-		t.Error("an event that was awaited is forgotten")
+		t.Error("event 10 was discarded while its claim was in flight")
 	}
 	o.Claimed(10, &oracle.Claim{Answer: oracle.Failed})
 	if o.Settle(3000, none); o.Known() != 3*1024 {
-		t.Errorf("%d events known", o.Known())
+		t.Errorf("%d events known after the claim ended, want 3 chunks", o.Known())
 	}
 	if v := grant(10, 3); v != nil || o.Known() != 3*1024 {
-		t.Errorf("a settled event is remembered again: %v, %d", v, o.Known())
+		t.Errorf("grant of a discarded event: violation %v, %d events known; want none and 3 chunks", v, o.Known())
 	}
 	if v := grant(2999, 2); v == nil {
-		t.Error("an event beside settled ones is forgotten")
+		t.Error("event 2999 was discarded although its chunk is only partly settled")
 	}
 	o.Completing(10)
 	if v := o.Completed(10, &oracle.Completion{Acknowledged: true}); v != nil {
-		t.Error(v)
+		t.Errorf("completion of a discarded event: violation %v, want none", v)
 	}
 }
 
-// TestRace has everything done at once, for the race detector.
-func TestRace(t *testing.T) {
+// This test relies on the race detector.
+func TestOracleIsSafeForConcurrentUse(t *testing.T) {
 	t.Parallel()
 	o := oracle.New(result)
 	var wg sync.WaitGroup

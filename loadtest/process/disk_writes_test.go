@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-func TestParseWritten(t *testing.T) {
+// The text is from /proc/PID/io. wchar includes sockets, and write_bytes counts whole pages.
+func TestParseWrittenTakesTheSmallerOfTwoCounters(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]int64{
 		"rchar: 1\nwchar: 5000\nread_bytes: 3\nwrite_bytes: 4096\ncancelled_write_bytes: 5\n": 4096,
@@ -20,14 +21,12 @@ func TestParseWritten(t *testing.T) {
 	}
 	for _, text := range []string{"", "wchar: 2\n", "write_bytes: 2\n", "wchar: 2\nwrite_bytes: many\n"} {
 		if _, err := parseWritten([]byte(text)); err == nil {
-			t.Errorf("%q is accepted", text)
+			t.Errorf("parseWritten(%q) succeeded, want an error", text)
 		}
 	}
 }
 
-// TestFamilyWrittenBytes: what a child has written and what one wrote that has ended
-// are both counted.
-func TestFamilyWrittenBytes(t *testing.T) {
+func TestFamilyWrittenBytesIncludesRunningAndExitedChildren(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -40,26 +39,26 @@ func TestFamilyWrittenBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.AwaitOutput(t.Context(), "to have written", findLine); err != nil {
+	if _, err := p.AwaitOutput(t.Context(), "to have written", firstLine); err != nil {
 		t.Fatal(err)
 	}
 	got, err := FamilyWrittenBytes(p.PID())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got < 2*each && !onMemory(t, dir) {
+	if got < 2*each && !onTmpfs(t, dir) {
 		t.Errorf("%d bytes, want at least %d", got, 2*each)
 	}
 	if err := p.Stop(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := FamilyWrittenBytes(p.PID()); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of a process that is gone: %v", err)
+		t.Errorf("after Stop: error = %v, want ErrNotExist", err)
 	}
 }
 
-// onMemory says whether a folder is on a file system that gives nothing to a disk.
-func onMemory(t *testing.T, dir string) bool {
+// onTmpfs reports whether dir is on tmpfs, where writes do not reach a disk.
+func onTmpfs(t *testing.T, dir string) bool {
 	t.Helper()
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {

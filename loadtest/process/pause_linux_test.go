@@ -36,7 +36,7 @@ func TestPauseWaitsForEveryThread(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if _, err := p.AwaitOutput(t.Context(), "to start", findLine); err != nil {
+	if _, err := p.AwaitOutput(t.Context(), "to start", firstLine); err != nil {
 		t.Fatal(err)
 	}
 	for round := range 50 {

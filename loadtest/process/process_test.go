@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// findLine is the first whole line.
-func findLine(text []byte) string {
+// firstLine returns the first complete line, or "" if there is none yet.
+func firstLine(text []byte) string {
 	line, _, ok := bytes.Cut(text, []byte("\n"))
 	if !ok {
 		return ""
@@ -19,7 +19,7 @@ func findLine(text []byte) string {
 	return string(line)
 }
 
-func TestProcess(t *testing.T) {
+func TestProcessRunsWithItsEnvironmentUntilStopped(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -28,27 +28,26 @@ func TestProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := p.AwaitOutput(t.Context(), "to greet", findLine)
+	got, err := p.AwaitOutput(t.Context(), "to greet", firstLine)
 	if err != nil || got != "hello" {
-		t.Errorf("it said %q, %v", got, err)
+		t.Errorf("output = %q, %v; want hello", got, err)
 	}
 	spent, err := Settle(t.Context(), func() (float64, error) { return CPUSeconds(p.PID()) })
 	if err != nil || spent > 1 {
-		t.Errorf("a sleeping process: %v s, %v", spent, err)
+		t.Errorf("CPU time of a sleeping process = %v s, %v; want at most 1 s", spent, err)
 	}
 	if err := p.Stop(); err != nil {
 		t.Error(err)
 	}
 	if _, err := CPUSeconds(p.PID()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it is still there after Stop: %v", err)
+		t.Errorf("reading the process after Stop: %v, want ErrNotExist", err)
 	}
 	if err := p.Stop(); err != nil {
-		t.Errorf("stopped twice: %v", err)
+		t.Errorf("second Stop = %v, want nil", err)
 	}
 }
 
-// TestProcessEnds: who waits for a process that ended is told what it said.
-func TestProcessEnds(t *testing.T) {
+func TestAwaitReportsOutputAndStatusOfAnExitedProcess(t *testing.T) {
 	t.Parallel()
 	p, err := Start(t.Context(), "shell", t.TempDir(), nil, "/bin/sh", "-c", "echo no such port >&2; exit 3")
 	if err != nil {
@@ -56,11 +55,11 @@ func TestProcessEnds(t *testing.T) {
 	}
 	err = p.AwaitTCP(t.Context(), "127.0.0.1:1")
 	if err == nil || !strings.Contains(err.Error(), "no such port") || !strings.Contains(err.Error(), "exit status 3") {
-		t.Errorf("error = %v", err)
+		t.Errorf("error = %v, want the process's output and exit status", err)
 	}
 }
 
-func TestProcessEndsWithContext(t *testing.T) {
+func TestCancelingTheContextStopsTheProcess(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	p, err := Start(ctx, "sleeper", t.TempDir(), nil, "sleep", "600")
@@ -69,11 +68,11 @@ func TestProcessEndsWithContext(t *testing.T) {
 	}
 	cancel()
 	if <-p.child.Done(); p.child.State().Success() {
-		t.Error("it slept for ten minutes")
+		t.Error("the process exited successfully, want it stopped by a signal")
 	}
 }
 
-func TestAwaitTCP(t *testing.T) {
+func TestAwaitTCPReturnsOnceThePortAcceptsConnections(t *testing.T) {
 	t.Parallel()
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")

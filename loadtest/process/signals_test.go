@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestPauseAndKill(t *testing.T) {
+func TestProcessCanBePausedResumedAndKilledWhilePaused(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -18,8 +18,9 @@ func TestPauseAndKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.Ended(); err != nil {
-		t.Errorf("it runs: %v", err)
+		t.Errorf("Ended of a running process = %v, want nil", err)
 	}
+	// state returns the proc(5) state letter. T means stopped.
 	state := func() string {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
 		if err != nil {
@@ -43,9 +44,9 @@ func TestPauseAndKill(t *testing.T) {
 		t.Errorf("kill a paused process: %v", err)
 	}
 	if err := p.Ended(); err == nil || !strings.Contains(err.Error(), "killed") {
-		t.Errorf("ended: %v", err)
+		t.Errorf("Ended after Kill = %v, want an error that mentions the kill", err)
 	}
 	if err := errors.Join(p.Kill(), p.Pause(), p.Resume()); err != nil {
-		t.Errorf("of a process that has ended: %v", err)
+		t.Errorf("signals to an exited process: %v, want no error", err)
 	}
 }

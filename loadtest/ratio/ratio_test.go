@@ -12,7 +12,7 @@ import (
 	"github.com/warifu/warifu/loadtest/measure"
 )
 
-func TestSpreadOf(t *testing.T) {
+func TestSpreadOfReturnsMedianMinimumAndMaximum(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
@@ -35,33 +35,34 @@ func TestSpreadOf(t *testing.T) {
 		})
 	}
 	if got := SpreadOf(nil); !math.IsNaN(got.Median) {
-		t.Errorf("the median of nothing = %v", got.Median)
+		t.Errorf("median of no values = %v, want NaN", got.Median)
 	}
 }
 
-// sides returns a side of given rates, one for each round, that notes its turns.
-func side(name string, turns *[]string, rates ...int64) Side {
+// fakeSide returns a side that measures the given rates, one per round. It appends its
+// name to turns on each measurement.
+func fakeSide(name string, turns *[]string, rates ...int64) Side {
 	return Side{Name: name, Measure: func(_ context.Context, round int) (measure.Sample, error) {
 		*turns = append(*turns, name)
 		return measure.Sample{Ops: rates[round], Seconds: 1, ClientCPU: 1, ServerCPU: 1}, nil
 	}}
 }
 
-func ignore(string) {}
+func discardProgress(string) {}
 
-// TestRun: sides take turns, the first round does not count, and ratios are
-// taken within a round: medians of each side alone would say 1.
-func TestRun(t *testing.T) {
+// The first round is a warm-up and does not count. The median of the rounds' ratios is
+// 1.5, while the ratio of the sides' medians would be 1.
+func TestRunInterleavesSidesAndTakesRatiosPerRound(t *testing.T) {
 	t.Parallel()
 	var turns []string
 	c := Comparison{ID: "P0", Unit: "claims", Ours: "a", Against: "b", Budget: 2}
-	e := Experiment{Name: "P0", Sides: []Side{side("a", &turns, 7, 100, 200, 300), side("b", &turns, 1, 50, 300, 200)}, Comparisons: []Comparison{c}}
-	r, err := e.Run(t.Context(), 3, ignore)
+	e := Experiment{Name: "P0", Sides: []Side{fakeSide("a", &turns, 7, 100, 200, 300), fakeSide("b", &turns, 1, 50, 300, 200)}, Comparisons: []Comparison{c}}
+	r, err := e.Run(t.Context(), 3, discardProgress)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Join(turns, ""); got != "abababab" {
-		t.Errorf("turns = %s", got)
+		t.Errorf("order of measurements = %s, want abababab", got)
 	}
 	if got, want := r.Ratio(&c), (Spread{1.5, 200.0 / 300, 2}); got != want {
 		t.Errorf("ratio = %+v, want %+v", got, want)
@@ -74,22 +75,22 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestRunFails(t *testing.T) {
+func TestRunFailsIfASideFailsOrDoesNoWork(t *testing.T) {
 	t.Parallel()
 	var turns []string
 	broken := errors.New("broken")
 	bad := Side{Name: "bad", Measure: func(context.Context, int) (measure.Sample, error) { return measure.Sample{}, broken }}
 	e := Experiment{Name: "P0", Sides: []Side{bad}}
-	if _, err := e.Run(t.Context(), 1, ignore); !errors.Is(err, broken) {
+	if _, err := e.Run(t.Context(), 1, discardProgress); !errors.Is(err, broken) {
 		t.Errorf("error = %v, want the side's", err)
 	}
-	idle := Experiment{Name: "P0", Sides: []Side{side("idle", &turns, 0, 0)}}
-	if _, err := idle.Run(t.Context(), 1, ignore); err == nil {
-		t.Error("a side that did nothing was taken for a result")
+	idle := Experiment{Name: "P0", Sides: []Side{fakeSide("idle", &turns, 0, 0)}}
+	if _, err := idle.Run(t.Context(), 1, discardProgress); err == nil {
+		t.Error("Run succeeded although a side made no operations")
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestVerdictPassesOnlyAtOrAboveTheBudget(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		value, budget float64
@@ -101,16 +102,16 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestShort(t *testing.T) {
+func TestFormatRateKeepsThreeSignificantDigits(t *testing.T) {
 	t.Parallel()
 	for v, want := range map[float64]string{0: "0.00", 9.87: "9.87", 948: "948", 12_345: "12.3 k", 999_600: "1000 k", 1_050_000: "1.05 M"} {
 		if got := formatRate(v); got != want {
-			t.Errorf("short(%v) = %s, want %s", v, got, want)
+			t.Errorf("formatRate(%v) = %s, want %s", v, got, want)
 		}
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestTableAndCostsRenderResultsAsMarkdown(t *testing.T) {
 	t.Parallel()
 	r := &Result{
 		Name: "P0", Order: []string{"a", "b"},
@@ -129,13 +130,14 @@ func TestTable(t *testing.T) {
 	if d := cmp.Diff(wantTable, Table([]*Result{r})); d != "" {
 		t.Errorf("table (-want +got):\n%s", d)
 	}
+	// The columns after the rate are p50 and p99 in ms, and then the CPU costs.
 	wantRow := "| P0 | a | 15.0 k (15.0 k–15.0 k) | 1.50 | 9.0 (9.0–9.0) | 0.0300 | 0.0500 | 0.0400 | 0.0600 | 1.20 |\n"
 	if got := Costs([]*Result{r}); !strings.Contains(got, wantRow) {
 		t.Errorf("costs lack %q:\n%s", wantRow, got)
 	}
 }
 
-func TestOnceWithUpperLimits(t *testing.T) {
+func TestOnceExperimentRunsOnceAndChecksUpperLimits(t *testing.T) {
 	t.Parallel()
 	calls := 0
 	e := &Experiment{
@@ -151,13 +153,13 @@ func TestOnceWithUpperLimits(t *testing.T) {
 	}
 	r, err := e.Run(t.Context(), 5, func(string) {})
 	if err != nil || calls != 1 {
-		t.Fatalf("%d measurements, %v", calls, err)
+		t.Fatalf("%d measurements, error %v; want 1 and none", calls, err)
 	}
 	lines := strings.Split(Table([]*Result{r}), "\n")
 	if !strings.Contains(lines[2], "| pass |") || !strings.Contains(lines[3], "| 12345 |  |  | ≤ 9000 | **missed** |") {
-		t.Errorf("table:\n%s", strings.Join(lines, "\n"))
+		t.Errorf("want the first limit to pass and the second to be missed:\n%s", strings.Join(lines, "\n"))
 	}
 	if costs := Costs([]*Result{r}); strings.Contains(costs, "size") {
-		t.Errorf("costs of an untimed experiment:\n%s", costs)
+		t.Errorf("the cost table includes an untimed experiment:\n%s", costs)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-func TestVerdict(t *testing.T) {
+func TestRunFailsOnAViolationMissedThresholdOrInterruption(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
@@ -19,10 +19,10 @@ func TestVerdict(t *testing.T) {
 		want   string
 	}{
 		{"all is well", func(*report.Report) {}, true, "No guarantee was violated. All thresholds were met (3). The generator kept up."},
-		{"nothing was demanded", func(r *report.Report) { r.Thresholds = nil }, true, "No thresholds were set"},
+		{"no thresholds", func(r *report.Report) { r.Thresholds = nil }, true, "No thresholds were set"},
 		{"a threshold was missed", func(r *report.Report) { r.Thresholds[1].Held = false }, false, "1 of 3 thresholds were missed"},
-		{"a promise was broken", func(r *report.Report) { r.Violations = 1 }, false, "A guarantee was violated"},
-		{"many were", func(r *report.Report) { r.Violations = 12345 }, false, "Guarantees were violated 12,345 times"},
+		{"one violation", func(r *report.Report) { r.Violations = 1 }, false, "A guarantee was violated"},
+		{"many violations", func(r *report.Report) { r.Violations = 12345 }, false, "Guarantees were violated 12,345 times"},
 		{"it was interrupted", func(r *report.Report) { r.Interrupted = true }, false, "The run was interrupted. No guarantee was violated."},
 		{"the generator was the limit", func(r *report.Report) { r.Generator.IdleRate = 500 }, true, "The generator limited some results."},
 		{"the generator is suspect", func(r *report.Report) { r.Stages[2].Costs.GeneratorCPU = 25 }, true, "The generator may have affected some results."},
@@ -35,7 +35,8 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestBend(t *testing.T) {
+// Bend describes the knee, which is the highest rate that the server sustained.
+func TestBendDescribesAReachedUnreachedOrMissingKnee(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		knee *report.Knee
@@ -47,12 +48,12 @@ func TestBend(t *testing.T) {
 		{&report.Knee{Broke: 1000, Why: "too slow"}, "The server did not keep up at any rate. At 1,000/s offered, too slow."},
 	} {
 		if got := (&report.Report{Knee: c.knee}).Bend(); !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%+v: %q", c.knee, got)
+			t.Errorf("knee %+v: Bend = %q, want prefix %q", c.knee, got, c.want)
 		}
 	}
 }
 
-func TestWords(t *testing.T) {
+func TestNumbersAreFormattedWithUnitsAndRounded(t *testing.T) {
 	t.Parallel()
 	for got, want := range map[string]string{
 		report.Number(0): "0", report.Number(0.0371): "0.037", report.Number(12.34): "12.3", report.Number(12): "12", report.Number(999.6): "1,000",
@@ -64,12 +65,12 @@ func TestWords(t *testing.T) {
 		report.Counts(map[string]int64{"a": 1, "c": 2000, "b": 1}): "c 2,000, a 1, b 1",
 	} {
 		if got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-func TestThresholdsAreFoundInTheirUnit(t *testing.T) {
+func TestThresholdValueIsShownInItsMetricsUnit(t *testing.T) {
 	t.Parallel()
 	for metric, want := range map[scenario.Metric]string{
 		scenario.MetricErrors: "25 %", scenario.MetricIntendedP99: "250 ms", scenario.MetricServerCPU: "0.25 µs", scenario.MetricRate: "0.25/s", scenario.MetricViolations: "0.25",
@@ -80,6 +81,6 @@ func TestThresholdsAreFoundInTheirUnit(t *testing.T) {
 		}
 	}
 	if x := (&report.Threshold{Why: "nothing arrived"}); x.Found() != "nothing arrived" {
-		t.Errorf("%q", x.Found())
+		t.Errorf("Found of an unmeasured threshold = %q, want its reason", x.Found())
 	}
 }

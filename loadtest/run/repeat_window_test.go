@@ -8,6 +8,8 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
+// The repeat window is how long after its first claim an event can come again. With Zipf
+// keys that is the whole run: 4 steps that may each run twice, and 1 refining step.
 func TestRepeatWindowAllowsForARetryOfEveryRampStep(t *testing.T) {
 	t.Parallel()
 	s, err := scenario.Read(strings.NewReader(
@@ -17,6 +19,6 @@ func TestRepeatWindowAllowsForARetryOfEveryRampStep(t *testing.T) {
 	}
 	r := &Run{config: Config{Scenario: s}}
 	if got, want := r.repeatWindow(&scenario.Stream{Keys: scenario.KeysZipf}), 9*time.Minute+drainMax; got != want {
-		t.Errorf("got %v, want %v", got, want)
+		t.Errorf("repeatWindow = %v, want %v", got, want)
 	}
 }

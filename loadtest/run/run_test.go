@@ -24,9 +24,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-var labelled = []string{run.Label}
+// loadTestLabels marks a consumer as safe for load tests.
+var loadTestLabels = []string{run.Label}
 
-func read(t *testing.T, text string) *scenario.Scenario {
+func parseScenario(t *testing.T, text string) *scenario.Scenario {
 	t.Helper()
 	s, err := scenario.Read(strings.NewReader(text))
 	if err != nil {
@@ -35,29 +36,28 @@ func read(t *testing.T, text string) *scenario.Scenario {
 	return s
 }
 
-// bubble is a test in virtual time, and the configuration of its run.
-type bubble struct {
+// fixture holds the synctest bubble's T and the configuration of a run.
+type fixture struct {
 	*testing.T
 	config *run.Config
 }
 
-// with has do called with the configuration of a run against a fake server, in a
-// bubble of virtual time.
-func with(t *testing.T, server *fake.Server, text string, do func(b *bubble)) {
+// withFakeServer calls do in virtual time, with a run configured for the scenario text.
+func withFakeServer(t *testing.T, server *fake.Server, text string, do func(b *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		way, stop := server.Start()
-		s := read(t, text)
+		transport, stop := server.Start()
+		s := parseScenario(t, text)
 		targets := map[string]*drive.Target{}
 		for i := range s.Streams {
-			target, err := drive.NewTarget(drive.TargetConfig{URL: fake.URL, Key: "key", Transport: way, Timeout: 2 * time.Second})
+			target, err := drive.NewTarget(drive.TargetConfig{URL: fake.URL, Key: "key", Transport: transport, Timeout: 2 * time.Second})
 			if err != nil {
 				t.Fatal(err)
 			}
 			targets[s.Streams[i].Tenant] = target
 			defer target.Close() //nolint:errcheck // as after every run
 		}
-		do(&bubble{t, &run.Config{
+		do(&fixture{t, &run.Config{
 			Scenario: s, Targets: targets, URL: fake.URL, Seed: 5, RunID: "00000000", Processes: 1, Clock: time.Now,
 			Generator: report.Generator{IdleRate: 1},
 		}})
@@ -70,7 +70,7 @@ func with(t *testing.T, server *fake.Server, text string, do func(b *bubble)) {
 	})
 }
 
-func carryOut(t *testing.T, ctx context.Context, c *run.Config) (*report.Report, error) { //nolint:revive // as t first
+func executeRun(t *testing.T, ctx context.Context, c *run.Config) (*report.Report, error) { //nolint:revive // as t first
 	t.Helper()
 	r, err := run.New(*c)
 	if err != nil {
@@ -79,11 +79,11 @@ func carryOut(t *testing.T, ctx context.Context, c *run.Config) (*report.Report,
 	return r.Do(ctx)
 }
 
-const steady = "name: t\nstreams: [{name: s, call: batch, arrivals: even}]\nstages: [{name: a, for: 3s, rate: 40}]\n"
+const steadyScenario = "name: t\nstreams: [{name: s, call: batch, arrivals: even}]\nstages: [{name: a, for: 3s, rate: 40}]\n"
 
-func TestNew(t *testing.T) {
+func TestNewRejectsInvalidConfigs(t *testing.T) {
 	t.Parallel()
-	with(t, &fake.Server{}, steady, func(b *bubble) {
+	withFakeServer(t, &fake.Server{}, steadyScenario, func(b *fixture) {
 		t, good := b.T, b.config
 		if _, err := run.New(*good); err != nil {
 			t.Fatal(err)
@@ -92,34 +92,35 @@ func TestNew(t *testing.T) {
 			spoil func(c *run.Config)
 			want  string
 		}{
-			"no scenario": {func(c *run.Config) { c.Scenario = nil }, "needs a scenario"},
-			"no clock":    {func(c *run.Config) { c.Clock = nil }, "a clock"},
-			"run ID":      {func(c *run.Config) { c.RunID = "1" }, "8-character run ID"},
-			"no place":    {func(c *run.Config) { c.Process = 1 }, "process index"},
-			"tenant": {func(c *run.Config) {
-				c.Scenario = read(t, strings.Replace(steady, "name: s,", "name: s, tenant: acme,", 1))
+			"no scenario":                {func(c *run.Config) { c.Scenario = nil }, "needs a scenario"},
+			"no clock":                   {func(c *run.Config) { c.Clock = nil }, "a clock"},
+			"run ID":                     {func(c *run.Config) { c.RunID = "1" }, "8-character run ID"},
+			"process index out of range": {func(c *run.Config) { c.Process = 1 }, "process index"},
+			"tenant without a key": {func(c *run.Config) {
+				c.Scenario = parseScenario(t, strings.Replace(steadyScenario, "name: s,", "name: s, tenant: acme,", 1))
 			}, `no API key for tenant "acme" of stream "s"`},
-			"ramp of two": {func(c *run.Config) {
-				c.Processes, c.Scenario = 2, read(t, strings.Replace(steady, "rate: 40", "ramp: {from: 1, to: 2, steps: 2}", 1))
+			"ramp with two processes": {func(c *run.Config) {
+				c.Processes, c.Scenario = 2, parseScenario(t, strings.Replace(steadyScenario, "rate: 40", "ramp: {from: 1, to: 2, steps: 2}", 1))
 			}, "a ramp cannot be split"},
-			"faults": {func(c *run.Config) {
-				c.Scenario = read(t, steady+"lab: {}\nfaults: [{kind: kill_replica, at: 1s, for: 1s}]\n")
+			"faults without a lab": {func(c *run.Config) {
+				c.Scenario = parseScenario(t, steadyScenario+"lab: {}\nfaults: [{kind: kill_replica, at: 1s, for: 1s}]\n")
 			}, "needs a lab section"},
 		} {
 			c := *good
 			tt.spoil(&c)
 			if _, err := run.New(c); err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: error = %v, want %q", name, err, tt.want)
 			}
 		}
 	})
 }
 
-// TestPreflight: what is wrong is said, and no claim is made.
-func TestPreflight(t *testing.T) {
+// The consumer must have the load test label, and must retain events for as long as the
+// scenario can repeat them.
+func TestRunRefusesAnUnsuitableConsumerBeforeItStarts(t *testing.T) {
 	t.Parallel()
-	const drawn = "name: t\nstreams: [{name: s, keys: uniform, space: 5}]\nstages: [{name: a, for: 3s, rate: 100}]\n"
-	const late = "name: t\nstreams: [{name: s, duplicates: {share: 0.5, lag: 1h}}]\nstages: [{name: a, for: 3s, rate: 100}]\n"
+	const uniformKeys = "name: t\nstreams: [{name: s, keys: uniform, space: 5}]\nstages: [{name: a, for: 3s, rate: 100}]\n"
+	const lateDuplicates = "name: t\nstreams: [{name: s, duplicates: {share: 0.5, lag: 1h}}]\nstages: [{name: a, for: 3s, rate: 100}]\n"
 	for name, tt := range map[string]struct {
 		server *fake.Server
 		text   string
@@ -127,50 +128,50 @@ func TestPreflight(t *testing.T) {
 		is     error
 		want   string
 	}{
-		"good":                {server: &fake.Server{Labels: labelled}, text: steady},
-		"no label":            {server: &fake.Server{}, text: steady, is: run.ErrNotForLoadTests, want: `consumer "loadtest" does not have the label`},
-		"another label":       {server: &fake.Server{Labels: []string{"blue"}}, text: steady, is: run.ErrNotForLoadTests},
-		"forced":              {server: &fake.Server{}, text: steady, force: true},
-		"bad key":             {server: &fake.Server{Key: "another"}, text: steady, want: "the API key is missing"},
-		"forgets drawn":       {server: &fake.Server{Labels: labelled, Retention: 20 * time.Second}, text: drawn, is: run.ErrForgets, want: "retains events for 20s"},
-		"forgets duplicates":  {server: &fake.Server{Labels: labelled, Retention: time.Hour}, text: late, is: run.ErrForgets},
-		"forgets what is new": {server: &fake.Server{Labels: labelled, Retention: 20 * time.Second}, text: steady},
+		"good":          {server: &fake.Server{Labels: loadTestLabels}, text: steadyScenario},
+		"no label":      {server: &fake.Server{}, text: steadyScenario, is: run.ErrNotForLoadTests, want: `consumer "loadtest" does not have the label`},
+		"another label": {server: &fake.Server{Labels: []string{"blue"}}, text: steadyScenario, is: run.ErrNotForLoadTests},
+		"forced":        {server: &fake.Server{}, text: steadyScenario, force: true},
+		"bad key":       {server: &fake.Server{Key: "another"}, text: steadyScenario, want: "the API key is missing"},
+		"retention shorter than the run, with repeated keys": {server: &fake.Server{Labels: loadTestLabels, Retention: 20 * time.Second}, text: uniformKeys, is: run.ErrForgets, want: "retains events for 20s"},
+		"retention too short for the duplicate lag":          {server: &fake.Server{Labels: loadTestLabels, Retention: time.Hour}, text: lateDuplicates, is: run.ErrForgets},
+		"short retention without repeats":                    {server: &fake.Server{Labels: loadTestLabels, Retention: 20 * time.Second}, text: steadyScenario},
 	} {
-		with(t, tt.server, tt.text, func(b *bubble) {
+		withFakeServer(t, tt.server, tt.text, func(b *fixture) {
 			t, c := b.T, b.config
 			c.Force = tt.force
-			rep, err := carryOut(t, t.Context(), c)
+			rep, err := executeRun(t, t.Context(), c)
 			if tt.is == nil && tt.want == "" {
 				if err != nil || rep.Stages[0].Streams[0].Answered == 0 {
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s: error %v, want a run with answered claims", name, err)
 				}
 				return
 			}
 			if err == nil || rep != nil || !strings.Contains(err.Error(), tt.want) || tt.is != nil && !errors.Is(err, tt.is) || !strings.Contains(err.Error(), `stream "s"`) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: error = %v, want no report and an error (%v) with %q that names the stream", name, err, tt.is, tt.want)
 			}
 		})
 	}
 }
 
-// TestUnreachable: nobody is there, and nothing is asked.
-func TestUnreachable(t *testing.T) {
+func TestRunFailsBeforeItStartsIfTheServerIsUnreachable(t *testing.T) {
 	t.Parallel()
 	target, err := drive.NewTarget(drive.TargetConfig{URL: "http://127.0.0.1:1", Key: "k", Timeout: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer target.Close() //nolint:errcheck // nobody is there
-	rep, err := carryOut(t, t.Context(), &run.Config{
-		Scenario: read(t, steady), Targets: map[string]*drive.Target{"": target}, URL: "x", RunID: "00000000", Processes: 1, Clock: time.Now,
+	defer target.Close() //nolint:errcheck // it never connects
+	rep, err := executeRun(t, t.Context(), &run.Config{
+		Scenario: parseScenario(t, steadyScenario), Targets: map[string]*drive.Target{"": target}, URL: "x", RunID: "00000000", Processes: 1, Clock: time.Now,
 	})
 	if err == nil || rep != nil || !strings.Contains(err.Error(), `stream "s": get the policy of consumer "loadtest"`) {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want no report and a failure to get the policy", err)
 	}
 }
 
-// TestKnee: of a server that answers 100 claims a second, and what follows from it.
-func TestKnee(t *testing.T) {
+// The knee is the highest rate that the server sustains, here 100 claims a second. Later
+// stages run at half and at twice that rate.
+func TestRampFindsTheKneeAndLaterStagesScaleFromIt(t *testing.T) {
 	t.Parallel()
 	const text = `name: t
 streams: [{name: s, call: batch, arrivals: even, work: claim, batch_max: 5}]
@@ -186,54 +187,54 @@ thresholds:
   - "half: intended_p99 < 100ms"
   - "violations == 0"
 `
-	with(t, &fake.Server{Labels: labelled, Gap: 10 * time.Millisecond}, text, func(b *bubble) {
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels, Gap: 10 * time.Millisecond}, text, func(b *fixture) {
 		t, c := b.T, b.config
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		k := rep.Knee
 		if k == nil || k.Rate < 85 || k.Rate > 105 || k.Broke < 90 || k.Broke > 150 || k.Why == "" {
-			t.Fatalf("knee %+v of a server that does 100/s", k)
+			t.Fatalf("knee = %+v, want about 100/s, with a failing rate and a reason", k)
 		}
 		half, twice := &rep.Stages[len(rep.Stages)-2], &rep.Stages[len(rep.Stages)-1]
 		if math.Abs(half.Offered()-k.Rate/2) > 1e-6 || math.Abs(twice.Offered()-2*k.Rate) > 1e-6 || !half.KeptUp || twice.KeptUp {
-			t.Errorf("half %v %v, twice %v %v", half.Offered(), half.KeptUp, twice.Offered(), twice.KeptUp)
+			t.Errorf("half: offered %v, kept up %v; twice: offered %v, kept up %v; want only half to keep up", half.Offered(), half.KeptUp, twice.Offered(), twice.KeptUp)
 		}
 		if a := twice.Achieved(); a < 90 || a > 103 {
-			t.Errorf("at twice the knee it achieved %v/s", a)
+			t.Errorf("at twice the knee, achieved %v/s, want about 100", a)
 		}
 		if all := twice.All(); all.Intended.Quantile(0.9) < 3*all.Service.Quantile(0.9) {
-			t.Errorf("at twice the knee p90 is %v, and %v flatters", all.Intended.Quantile(0.9), all.Service.Quantile(0.9))
+			t.Errorf("at twice the knee, intended p90 = %v, want at least 3 times the service p90 of %v", all.Intended.Quantile(0.9), all.Service.Quantile(0.9))
 		}
 		held := []bool{true, false, true, true}
 		for i, h := range rep.Thresholds {
 			if h.Held != held[i] || h.Why != "" {
-				t.Errorf("%s: %v, %v %s", h.Text, h.Held, h.Value, h.Why)
+				t.Errorf("%s: held = %v (value %v, reason %q), want %v", h.Text, h.Held, h.Value, h.Why, held[i])
 			}
 		}
 		total := rep.Scenario.SlowestPass()
 		if took := rep.Ended.Sub(rep.Began); took > total+5*time.Second || rep.Interrupted {
-			t.Errorf("it took %v of %v", took, total)
+			t.Errorf("the run took %v, want an uninterrupted run within about %v", took, total)
 		}
 		for i := range rep.Stages {
 			s := &rep.Stages[i]
 			if s.WarmUp != (s.Name == "warm") || s.Seconds < 1.9 || s.Seconds > 4.1 || (s.Step > 0) != (s.Name == "ramp") {
-				t.Errorf("stage %d: %s %d, %v s", i, s.Name, s.Step, s.Seconds)
+				t.Errorf("stage %d: %s, step %d, %v s; want the scenario's warm-up flag, steps and length", i, s.Name, s.Step, s.Seconds)
 			}
 		}
 	})
 }
 
-// TestHiccup: a step that failed once is no knee.
-func TestHiccup(t *testing.T) {
+// The server stalls once during the second step, which then runs again and keeps up.
+func TestRampRetriesAStepThatFailedOnce(t *testing.T) {
 	t.Parallel()
 	const text = "name: t\nstreams: [{name: s, call: batch, work: claim}]\nstages: [{name: r, for: 2s, ramp: {from: 10, to: 40, steps: 3, refine: 0}}]\nknee: {p99: 200ms}\n"
 	var once sync.Once
 	var first time.Time
-	server := &fake.Server{Labels: labelled}
+	server := &fake.Server{Labels: loadTestLabels}
 	server.Before = func(context.Context, string) error {
-		if first.IsZero() { // one sender asks first
+		if first.IsZero() { // no race: there is one sender
 			first = time.Now()
 		}
 		if time.Since(first) > 2500*time.Millisecond {
@@ -241,29 +242,29 @@ func TestHiccup(t *testing.T) {
 		}
 		return nil
 	}
-	with(t, server, strings.Replace(text, "call: batch,", "call: batch, senders: 1,", 1), func(b *bubble) {
+	withFakeServer(t, server, strings.Replace(text, "call: batch,", "call: batch, senders: 1,", 1), func(b *fixture) {
 		t, c := b.T, b.config
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil || rep.Knee == nil || rep.Knee.Broke != 0 || rep.Knee.Rate < 30 || len(rep.Stages) != 4 || rep.Stages[1].KeptUp || !rep.Stages[2].KeptUp {
-			t.Errorf("%v: knee %+v, %d stages", err, rep.Knee, len(rep.Stages))
+			t.Errorf("error %v, knee %+v, %d stages; want an unreached knee and 4 stages, the second failed", err, rep.Knee, len(rep.Stages))
 		}
 	})
 }
 
-func TestNoKnee(t *testing.T) {
+func TestStageRelativeToTheKneeFailsIfNoStepKeptUp(t *testing.T) {
 	t.Parallel()
 	const text = "name: t\nstreams: [{name: s, call: batch, work: claim}]\nstages: [{name: r, for: 1s, ramp: {from: 100, to: 200, steps: 2}}, {name: k, for: 1s, of_knee: 1}]\n"
-	with(t, &fake.Server{Labels: labelled, Gap: 100 * time.Millisecond}, text, func(b *bubble) {
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels, Gap: 100 * time.Millisecond}, text, func(b *fixture) {
 		t, c := b.T, b.config
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err == nil || !strings.Contains(err.Error(), `stage "k": of_knee 1 needs a knee`) || rep == nil || rep.Knee == nil || rep.Knee.Rate != 0 {
-			t.Errorf("%v, %+v", err, rep)
+			t.Errorf("error %v, report %+v; want an of_knee error and a report with a knee of 0", err, rep)
 		}
 	})
 }
 
-// TestRates: what streams do of a stage's rate.
-func TestRates(t *testing.T) {
+// A stream with its own rate is outside that split. Progress is reported every second.
+func TestStageRateIsSplitByShareAndByProcess(t *testing.T) {
 	t.Parallel()
 	const text = `name: t
 streams:
@@ -273,12 +274,12 @@ streams:
   - {name: later, call: batch, arrivals: even, share: 4, stages: [b]}
 stages: [{name: a, for: 4s, rate: 100}, {name: b, for: 4s, rate: 100}]
 `
-	with(t, &fake.Server{Labels: labelled}, text, func(b *bubble) {
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels}, text, func(b *fixture) {
 		t, c := b.T, b.config
-		c.Processes, c.Process = 2, 1 // half of all
+		c.Processes, c.Process = 2, 1 // this process sends half of the load
 		var seen []run.Progress
 		c.Observe = func(p run.Progress) { seen = append(seen, p) }
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -291,40 +292,39 @@ stages: [{name: a, for: 4s, rate: 100}, {name: b, for: 4s, rate: 100}]
 			}
 		}
 		if len(seen) < 7 || len(rep.Intervals) != len(seen) || seen[0].Stage != "a" || seen[len(seen)-1].Stage != "b" || seen[0].Interval.Offered != 75 || seen[0].Interval.Arrivals < 70 || seen[0].Left != 3*time.Second {
-			t.Errorf("%d seen, %d intervals; %+v", len(seen), len(rep.Intervals), seen[0])
+			t.Errorf("%d progress reports, %d intervals, the first %+v; want one per second, starting with stage a at 75/s and 3s left", len(seen), len(rep.Intervals), seen[0])
 		}
 	})
 }
 
-// TestInterrupted: what was found until then is reported, soon.
-func TestInterrupted(t *testing.T) {
+func TestInterruptedRunStopsPromptlyWithAPartialReport(t *testing.T) {
 	t.Parallel()
 	const text = "name: t\nstreams: [{name: s, call: do, handler_time: 1h}]\nstages: [{name: a, for: 5h, rate: 10}, {name: b, for: 1h, rate: 10}]\nthresholds: ['errors < 1%', 'b: errors < 1%']\n"
-	with(t, &fake.Server{Labels: labelled}, text, func(b *bubble) {
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels}, text, func(b *fixture) {
 		t, c := b.T, b.config
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Second, cancel)
-		began := time.Now()
-		rep, err := carryOut(t, ctx, c)
+		start := time.Now()
+		rep, err := executeRun(t, ctx, c)
 		if err != nil || rep == nil || !rep.Interrupted || len(rep.Stages) != 1 || rep.Stages[0].Streams[0].Answered < 50 {
-			t.Fatalf("%v: %+v", err, rep)
+			t.Fatalf("error %v, report %+v; want an interrupted report of the first stage", err, rep)
 		}
-		if s := rep.Stages[0].Seconds; s < 9.9 || s > 10.1 { // answers were awaited for longer
-			t.Errorf("arrivals came for %v s", s)
+		if s := rep.Stages[0].Seconds; s < 9.9 || s > 10.1 { // the time to drain does not count
+			t.Errorf("the stage lasted %v s, want 10", s)
 		}
-		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("it took %v to end", took)
+		if took := time.Since(start); took > 20*time.Second {
+			t.Errorf("the run returned after %v, want at most 20s", took)
 		}
 		if len(rep.Thresholds) != 2 || !rep.Thresholds[0].Held || rep.Thresholds[1].Held || rep.Thresholds[1].Why == "" {
-			t.Errorf("%+v", rep.Thresholds)
+			t.Errorf("thresholds = %+v, want the first held, and that of stage b missed with a reason", rep.Thresholds)
 		}
 	})
 }
 
-// TestThresholds judges each metric once, of a run with known figures.
-func TestThresholds(t *testing.T) {
+// The run sends 40 claims a second, and every fourth fails. All thresholds hold but the last two.
+func TestEveryThresholdMetricIsEvaluated(t *testing.T) {
 	t.Parallel()
-	const text = steady + `thresholds:
+	const text = steadyScenario + `thresholds:
   - "achieved > 65%"
   - "errors > 24%"
   - "unstarted == 0"
@@ -344,7 +344,7 @@ func TestThresholds(t *testing.T) {
   - "a/s: achieved > 80%"
 `
 	calls := 0
-	server := &fake.Server{Labels: labelled, Gap: 5 * time.Millisecond, Before: func(_ context.Context, method string) error {
+	server := &fake.Server{Labels: loadTestLabels, Gap: 5 * time.Millisecond, Before: func(_ context.Context, method string) error {
 		if method == "BatchClaim" {
 			if calls++; calls%4 == 0 { // one sender
 				return connect.NewError(connect.CodeInternal, "no")
@@ -352,33 +352,32 @@ func TestThresholds(t *testing.T) {
 		}
 		return nil
 	}}
-	with(t, server, strings.Replace(text, "call: batch", "call: batch, senders: 1, batch_max: 1", 1), func(b *bubble) {
+	withFakeServer(t, server, strings.Replace(text, "call: batch", "call: batch, senders: 1, batch_max: 1", 1), func(b *fixture) {
 		t, c := b.T, b.config
-		var cpu atomic.Int64 // the watch looks at it too
+		var cpu atomic.Int64 // the run's sampler also reads it
 		c.CPU = func() (float64, error) { return float64(cpu.Add(1)), nil }
 		c.Scrape = func(context.Context) (*scrape.Sample, error) {
 			return &scrape.Sample{CPU: float64(cpu.Load()), Started: 1, Version: "v7"}, nil
 		}
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, h := range rep.Thresholds {
 			if h.Held != (i < len(rep.Thresholds)-2) || h.Why != "" {
-				t.Errorf("%s: %v, %v %s", h.Text, h.Held, h.Value, h.Why)
+				t.Errorf("%s: held = %v (value %v, reason %q), want all but the last two to hold", h.Text, h.Held, h.Value, h.Why)
 			}
 		}
 		if rep.Server.Version != "v7" || len(rep.Usage) < 2 || rep.Generator.IdleRate != 1 {
-			t.Errorf("%+v, %d samples, idle rate %v", rep.Server, len(rep.Usage), rep.Generator.IdleRate)
+			t.Errorf("server %+v, %d usage samples, idle rate %v; want v7, at least 2 and 1", rep.Server, len(rep.Usage), rep.Generator.IdleRate)
 		}
 	})
 }
 
-// TestCosts: they are differences, and nothing is said of a server that was started
-// again meanwhile, or cannot be asked.
-func TestCosts(t *testing.T) {
+// The cost is unknown if the server restarted during the stage or cannot be scraped.
+func TestServerCostIsTheDifferenceBetweenScrapes(t *testing.T) {
 	t.Parallel()
-	const text = steady + "thresholds: ['server_cpu_us < 1000000']\n"
+	const text = steadyScenario + "thresholds: ['server_cpu_us < 1000000']\n"
 	for name, tt := range map[string]struct {
 		scrape func(n float64) (*scrape.Sample, error)
 		known  bool
@@ -391,7 +390,7 @@ func TestCosts(t *testing.T) {
 		}, false},
 		"gone": {func(float64) (*scrape.Sample, error) { return nil, errors.New("gone") }, false},
 	} {
-		with(t, &fake.Server{Labels: labelled}, text, func(b *bubble) {
+		withFakeServer(t, &fake.Server{Labels: loadTestLabels}, text, func(b *fixture) {
 			t, c := b.T, b.config
 			var mu sync.Mutex
 			n := 0.0
@@ -401,55 +400,55 @@ func TestCosts(t *testing.T) {
 				n++
 				return tt.scrape(n)
 			}
-			rep, err := carryOut(t, t.Context(), c)
+			rep, err := executeRun(t, t.Context(), c)
 			if err != nil {
 				t.Fatal(err)
 			}
 			costs, h := rep.Stages[0].Costs, rep.Thresholds[0]
 			if tt.known != (costs.ServerCPU > 0) || costs.RPCs != 10*costs.ServerCPU || costs.ServerCPU > n {
-				t.Errorf("%s: %+v of %v looks", name, costs, n)
+				t.Errorf("%s: costs = %+v after %v scrapes, want known = %v", name, costs, n, tt.known)
 			}
 			if h.Held != tt.known || (h.Why == "") != tt.known {
-				t.Errorf("%s: %+v", name, h)
+				t.Errorf("%s: threshold = %+v, want held = %v, or else a reason", name, h, tt.known)
 			}
 		})
 	}
 }
 
-// TestViolations: a server that lies fails the run, and the first lies are told.
-func TestViolations(t *testing.T) {
+// The fake server grants events twice.
+func TestViolationsAreCountedAndTheFirst100Kept(t *testing.T) {
 	t.Parallel()
 	const text = "name: t\nstreams: [{name: s, call: batch, work: claim, duplicates: {share: 0.8}}]\nstages: [{name: a, for: 3s, rate: 300}]\nthresholds: ['violations == 0']\n"
-	with(t, &fake.Server{Labels: labelled, Twice: true}, text, func(b *bubble) {
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels, Twice: true}, text, func(b *fixture) {
 		t, c := b.T, b.config
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if rep.Violations < 200 || len(rep.ViolationsFirst) != 100 || rep.Thresholds[0].Held || rep.Thresholds[0].Value != float64(rep.Violations) {
-			t.Errorf("%d violations, %d told, %+v", rep.Violations, len(rep.ViolationsFirst), rep.Thresholds)
+			t.Errorf("%d violations, %d kept, thresholds %+v; want at least 200, 100, and a missed threshold", rep.Violations, len(rep.ViolationsFirst), rep.Thresholds)
 		}
 	})
 }
 
-// TestRestartedOnce: one stage of two without a count has the claims of both without
-// a price, rather than half of one.
-func TestRestartedOnce(t *testing.T) {
+// The server restarts during stage b. Dividing stage a's CPU time by the claims of both
+// stages would halve the cost.
+func TestRestartInOneStageMakesTheWholeRunsCostUnknown(t *testing.T) {
 	t.Parallel()
-	text := strings.Replace(steady, "rate: 40}", "rate: 40}, {name: b, for: 3s, rate: 40}", 1) + "thresholds: ['server_cpu_us < 1000000', 'a: server_cpu_us < 1000000']\n"
-	with(t, &fake.Server{Labels: labelled}, text, func(b *bubble) {
+	text := strings.Replace(steadyScenario, "rate: 40}", "rate: 40}, {name: b, for: 3s, rate: 40}", 1) + "thresholds: ['server_cpu_us < 1000000', 'a: server_cpu_us < 1000000']\n"
+	withFakeServer(t, &fake.Server{Labels: loadTestLabels}, text, func(b *fixture) {
 		t, c := b.T, b.config
-		began := time.Now()
+		start := time.Now()
 		c.Scrape = func(context.Context) (*scrape.Sample, error) {
-			s := scrape.Sample{CPU: time.Since(began).Seconds(), Started: 1}
-			if time.Since(began) > 5*time.Second {
+			s := scrape.Sample{CPU: time.Since(start).Seconds(), Started: 1}
+			if time.Since(start) > 5*time.Second {
 				s.Started = 2
 			}
 			return &s, nil
 		}
-		rep, err := carryOut(t, t.Context(), c)
+		rep, err := executeRun(t, t.Context(), c)
 		if err != nil || rep.Thresholds[0].Held || rep.Thresholds[0].Why == "" || !rep.Thresholds[1].Held {
-			t.Errorf("%v, %+v", err, rep.Thresholds)
+			t.Errorf("error %v, thresholds %+v; want the run's to be unknown and stage a's to hold", err, rep.Thresholds)
 		}
 	})
 }

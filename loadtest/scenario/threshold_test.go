@@ -7,7 +7,9 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-func TestParseThreshold(t *testing.T) {
+// The syntax is "[stage][/stream]: metric op value". Durations become seconds, and
+// percentages become fractions.
+func TestParseThresholdAcceptsValidAndExplainsInvalidText(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]scenario.Threshold{
 		"intended_p99 < 250ms":               {Metric: scenario.MetricIntendedP99, Op: "<", Value: 0.25},
@@ -28,7 +30,7 @@ func TestParseThreshold(t *testing.T) {
 	} {
 		want.Text = text
 		if got, err := scenario.ParseThreshold(text); err != nil || got != want {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("ParseThreshold(%q) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 	for text, want := range map[string]string{
@@ -52,12 +54,12 @@ func TestParseThreshold(t *testing.T) {
 		"steady/orders: server_cpu_us<1": "takes no stream",
 	} {
 		if got, err := scenario.ParseThreshold(text); err == nil || !strings.Contains(err.Error(), want) || got != (scenario.Threshold{}) {
-			t.Errorf("%q: %+v, %v", text, got, err)
+			t.Errorf("ParseThreshold(%q) = %+v, %v; want an error containing %q", text, got, err, want)
 		}
 	}
 }
 
-func TestHolds(t *testing.T) {
+func TestThresholdHoldsAccordingToItsOperator(t *testing.T) {
 	t.Parallel()
 	for op, want := range map[string][3]bool{ // below, at and above the value
 		"<": {true, false, false}, "<=": {true, true, false}, "==": {false, true, false},
@@ -65,7 +67,7 @@ func TestHolds(t *testing.T) {
 	} {
 		h := scenario.Threshold{Op: op, Value: 2}
 		if got := [3]bool{h.Holds(1), h.Holds(2), h.Holds(3)}; got != want {
-			t.Errorf("%s: %v", op, got)
+			t.Errorf("%s 2: Holds(1, 2, 3) = %v, want %v", op, got, want)
 		}
 	}
 }

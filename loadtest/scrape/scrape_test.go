@@ -19,7 +19,7 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-const text = `# TYPE warifu_build_info gauge
+const metricsText = `# TYPE warifu_build_info gauge
 warifu_build_info{go_version="go1.26",version="v1.2.3"} 1
 # TYPE process_cpu_seconds_total counter
 process_cpu_seconds_total 12.5
@@ -40,9 +40,10 @@ warifu_store_operation_duration_seconds_sum{operation="sweep"} 20
 warifu_store_operation_duration_seconds_count{operation="sweep"} 9
 `
 
-func TestParse(t *testing.T) {
+// RPCs are summed over methods. The store's figures leave out the sweep.
+func TestParseReadsWarifuMetricsAndRejectsOtherText(t *testing.T) {
 	t.Parallel()
-	s, err := scrape.Parse(strings.NewReader(text))
+	s, err := scrape.Parse(strings.NewReader(metricsText))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,16 +53,16 @@ func TestParse(t *testing.T) {
 	}
 	for name, tt := range map[string]string{"another program": "up 1\n", "nothing": ""} {
 		if _, err := scrape.Parse(strings.NewReader(tt)); !errors.Is(err, scrape.ErrNoMetrics) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want ErrNoMetrics", name, err)
 		}
 	}
 	if s, err := scrape.Parse(strings.NewReader("<html>{}</html>")); err == nil {
-		t.Errorf("a page: %+v", s)
+		t.Errorf("Parse of HTML = %+v, want an error", s)
 	}
 }
 
-// TestServer: the names are those that a server has.
-func TestServer(t *testing.T) {
+// This catches a metric that was renamed in the server but not in the scraper.
+func TestGetReadsTheMetricsOfARealServer(t *testing.T) {
 	t.Parallel()
 	store, err := pebble.Open(pebble.Config{Dir: t.TempDir(), Clock: time.Now})
 	if err != nil {
@@ -85,36 +86,36 @@ func TestServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Version != "v9" || got.CPU == 0 || got.Memory == 0 || got.Goroutines == 0 || got.Started == 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("sample = %+v, want version v9 and nonzero CPU, memory, goroutines and start time", got)
 	}
 }
 
-func TestGet(t *testing.T) {
+func TestGetFailsUnlessTheResponseIsComplete(t *testing.T) {
 	t.Parallel()
-	var answer http.HandlerFunc
-	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { answer(w, r) }))
+	var handler http.HandlerFunc
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(w, r) }))
 	defer h.Close()
 	for _, tt := range []struct {
-		name   string
-		answer http.HandlerFunc
-		want   string
+		name    string
+		handler http.HandlerFunc
+		wantErr string
 	}{
-		{"good", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) }, ""},
-		{"not there", http.NotFound, "404"},
-		{"cut off", func(w http.ResponseWriter, _ *http.Request) {
+		{"good", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, metricsText) }, ""},
+		{"not found", http.NotFound, "404"},
+		{"truncated", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100000")
-			_, _ = io.WriteString(w, text)
+			_, _ = io.WriteString(w, metricsText)
 		}, "unexpected EOF"},
 	} {
-		answer = tt.answer
+		handler = tt.handler
 		s, err := scrape.Get(t.Context(), h.Client(), h.URL)
-		if tt.want == "" && (err != nil || s.Version != "v1.2.3") || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
-			t.Errorf("%s: %+v, %v", tt.name, s, err)
+		if tt.wantErr == "" && (err != nil || s.Version != "v1.2.3") || tt.wantErr != "" && (err == nil || !strings.Contains(err.Error(), tt.wantErr)) {
+			t.Errorf("%s: Get = %+v, %v; want error %q, or the sample if that is empty", tt.name, s, err, tt.wantErr)
 		}
 	}
 	h.Close()
 	if _, err := scrape.Get(t.Context(), h.Client(), h.URL); err == nil {
-		t.Error("nobody answers, and no error")
+		t.Error("Get succeeded after the server was closed")
 	}
 }
 
@@ -130,10 +131,10 @@ func TestGetRejectsOversizedResponse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		comments := strings.Repeat("# "+strings.Repeat("x", 1021)+"\n", 17*1024)
-		client := &http.Client{Transport: fixedBody(text + comments)}
+		client := &http.Client{Transport: fixedBody(metricsText + comments)}
 		s, err := scrape.Get(t.Context(), client, "http://127.0.0.1/metrics")
 		if !errors.Is(err, scrape.ErrNoMetrics) || !strings.Contains(err.Error(), "more than 16 MiB") {
-			t.Errorf("Get = %+v, %v", s, err)
+			t.Errorf("Get = %+v, %v; want ErrNoMetrics naming the 16 MiB limit", s, err)
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/loadtest/scenario"
 )
 
-func drawn(t *testing.T, r *report.Report) string {
+func renderPage(t *testing.T, r *report.Report) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := html.Write(&b, r); err != nil {
@@ -26,8 +26,8 @@ func drawn(t *testing.T, r *report.Report) string {
 	return b.String()
 }
 
-// part is a section of a page.
-func part(t *testing.T, page, id string) string {
+// section returns the HTML of the page's section with the given ID.
+func section(t *testing.T, page, id string) string {
 	t.Helper()
 	_, after, found := strings.Cut(page, `<section id="`+id+`"`)
 	if !found {
@@ -37,25 +37,25 @@ func part(t *testing.T, page, id string) string {
 	return inside
 }
 
-var sections = []string{
+var sectionOrder = []string{
 	"stages", "curve", "time", "decisions", "errors", "promises", "thresholds", "faults", "costs", "resources", "headroom", "model", "setting", "caveats", "again",
 }
 
-func TestPageHasItsParts(t *testing.T) {
+func TestPageShowsVerdictAndEverySectionInOrder(t *testing.T) {
 	t.Parallel()
-	page := drawn(t, reporttest.Sample())
+	page := renderPage(t, reporttest.Sample())
 	last := strings.Index(page, "Passed. No guarantee was violated. All thresholds were met (3). The generator kept up.")
 	if last < 0 {
-		t.Fatal("the verdict is not there")
+		t.Fatal("the page lacks the verdict")
 	}
-	for _, id := range sections {
+	for _, id := range sectionOrder {
 		at := strings.Index(page, `<section id="`+id+`"`)
 		if at < last {
-			t.Errorf("section %q is not there, or not in its place", id)
+			t.Errorf("section %q is missing or out of order", id)
 		}
 		last = at
 	}
-	for id, says := range map[string][]string{
+	for id, wantTexts := range map[string][]string{
 		"stages":     {"ramp 2", "6,000", "4,200", "<td>no</td>", "not counted", "10.0 ms"},
 		"curve":      {"knee 3,000/s", "The knee is at 3,000 claims/s", "service p99", `class="s2 hollow"`},
 		"time":       {"band-warm", "band-fault", "intended p99", "30 s", "Generator backlog"},
@@ -72,16 +72,16 @@ func TestPageHasItsParts(t *testing.T) {
 		"caveats":    {"Results vary between runs", "Not measured: which resource", "Not measured: long-term growth"},
 		"again":      {"warifu loadtest run scenario.yaml --seed 7", "name: sample"},
 	} {
-		text := part(t, page, id)
-		for _, want := range says {
+		text := section(t, page, id)
+		for _, want := range wantTexts {
 			if !strings.Contains(text, want) {
-				t.Errorf("section %q does not say %q", id, want)
+				t.Errorf("section %q lacks %q", id, want)
 			}
 		}
 	}
 }
 
-func TestPageSaysWhatWentWrong(t *testing.T) {
+func TestPageOfAFailedRunShowsEachProblem(t *testing.T) {
 	t.Parallel()
 	r := reporttest.Sample()
 	r.Violations, r.ViolationsFirst = 2, []report.Violation{{At: time.Minute, Stream: "orders", EventID: "event-7", Rule: "one winner", What: "two grants"}}
@@ -90,77 +90,79 @@ func TestPageSaysWhatWentWrong(t *testing.T) {
 	r.Stages[1].Streams[0].Errors = map[string]int64{"unavailable": 40}
 	r.Stages[1].Streams[0].Failed, r.Stages[1].Streams[0].Unstarted = 40, 9
 	r.Stages[2].Costs.GeneratorCPU = 33
-	page := drawn(t, r)
-	for id, says := range map[string][]string{
+	page := renderPage(t, r)
+	for id, wantTexts := range map[string][]string{
 		"promises": {"event-7", "two grants", "1:00", "first 1 of 2"}, "thresholds": {"MISSED"}, "faults": {"never"},
 		"errors": {"unavailable", "0.20 %", "<td class=\"text\">unstarted"}, "headroom": {"generator-bound", "3.30 of 4"}, "stages": {`class="doubtful"`},
 		"caveats": {"Failed and unstarted arrivals count toward intended latency"},
 	} {
-		for _, want := range says {
-			if !strings.Contains(part(t, page, id), want) {
-				t.Errorf("section %q does not say %q", id, want)
+		for _, want := range wantTexts {
+			if !strings.Contains(section(t, page, id), want) {
+				t.Errorf("section %q lacks %q", id, want)
 			}
 		}
 	}
 	if !strings.Contains(page, "Failed. Guarantees were violated 2 times. 1 of 3 thresholds were missed. The generator limited") {
-		t.Error("the verdict does not say so")
+		t.Error("the page lacks the failing verdict with its reasons")
 	}
 }
 
-func TestPageAsksForNothing(t *testing.T) {
+// The page loads nothing, has no formatting errors, and its internal references resolve.
+// html/template writes ZgotmplZ in place of an unsafe value.
+func TestPageIsSelfContained(t *testing.T) {
 	t.Parallel()
-	page := drawn(t, reporttest.Sample())
-	for _, never := range []string{"<script", "<img", "<link", "@import", "url(", "src=", "ZgotmplZ", "NaN", "Inf", "%!"} {
-		if strings.Contains(page, never) {
-			t.Errorf("the page has %q", never)
+	page := renderPage(t, reporttest.Sample())
+	for _, forbidden := range []string{"<script", "<img", "<link", "@import", "url(", "src=", "ZgotmplZ", "NaN", "Inf", "%!"} {
+		if strings.Contains(page, forbidden) {
+			t.Errorf("the page contains the forbidden text %q", forbidden)
 		}
 	}
 	for _, link := range regexp.MustCompile(`href="([^"]*)"`).FindAllStringSubmatch(page, -1) {
 		if !strings.HasPrefix(link[1], "#") || !strings.Contains(page, `id="`+link[1][1:]+`"`) {
-			t.Errorf("a link to %q", link[1])
+			t.Errorf("link %q does not point to an element of the page", link[1])
 		}
 	}
 	ids := map[string]bool{}
 	for _, id := range regexp.MustCompile(` id="([^"]*)"`).FindAllStringSubmatch(page, -1) {
 		if ids[id[1]] {
-			t.Errorf("id %q is there twice", id[1])
+			t.Errorf("duplicate id %q", id[1])
 		}
 		ids[id[1]] = true
 	}
 	for _, by := range regexp.MustCompile(`aria-labelledby="([^"]*)"`).FindAllStringSubmatch(page, -1) {
 		for _, id := range strings.Fields(by[1]) {
 			if !ids[id] {
-				t.Errorf("something is labelled by %q, which is not there", id)
+				t.Errorf("aria-labelledby refers to the missing id %q", id)
 			}
 		}
 	}
 }
 
-var picture = regexp.MustCompile(`(?s)<svg[^>]* role="img".*?</svg>`)
+var chartPattern = regexp.MustCompile(`(?s)<svg[^>]* role="img".*?</svg>`)
 
-func TestChartsAreSoundAndHaveTheirFigures(t *testing.T) {
+func TestChartsAreValidAccessibleSVGWithDataTables(t *testing.T) {
 	t.Parallel()
-	page := drawn(t, reporttest.Sample())
-	pictures := picture.FindAllString(page, -1)
-	if len(pictures) != 9 || strings.Count(page, "<summary>Data</summary>") != len(pictures) {
-		t.Errorf("%d charts, %d tables behind them; want 9", len(pictures), strings.Count(page, "<summary>Data</summary>"))
+	page := renderPage(t, reporttest.Sample())
+	charts := chartPattern.FindAllString(page, -1)
+	if len(charts) != 9 || strings.Count(page, "<summary>Data</summary>") != len(charts) {
+		t.Errorf("%d charts and %d data tables, want 9 of each", len(charts), strings.Count(page, "<summary>Data</summary>"))
 	}
-	for _, svg := range pictures {
+	for _, svg := range charts {
 		dec := xml.NewDecoder(strings.NewReader(svg))
 		for {
 			if _, err := dec.Token(); errors.Is(err, io.EOF) {
 				break
 			} else if err != nil {
-				t.Fatalf("%v in %.200s", err, svg)
+				t.Fatalf("invalid XML: %v in %.200s", err, svg)
 			}
 		}
 		if !strings.Contains(svg, "<title id=") || !strings.Contains(svg, "<desc id=") || !strings.Contains(svg, ` d="M`) {
-			t.Errorf("no title, no description or no line: %.300s", svg)
+			t.Errorf("chart lacks a title, a description or a path: %.300s", svg)
 		}
 	}
 }
 
-func TestNobodysTextIsMarkup(t *testing.T) {
+func TestReportTextIsEscaped(t *testing.T) {
 	t.Parallel()
 	const evil = `"><script>alert(1)</script><b onload='x'>`
 	r := reporttest.Sample()
@@ -182,76 +184,77 @@ func TestNobodysTextIsMarkup(t *testing.T) {
 	for i := range r.Intervals {
 		r.Intervals[i].Decisions[evil] = 9
 	}
-	page := drawn(t, r)
+	page := renderPage(t, r)
 	if strings.Contains(page, "<script") || strings.Contains(page, "<b onload") {
-		t.Error("text of the report became markup")
+		t.Error("the page contains unescaped text from the report")
 	}
 	if n := strings.Count(page, "&lt;script&gt;"); n < 30 {
-		t.Errorf("only %d places show it as text", n)
+		t.Errorf("the escaped text appears %d times, want at least 30", n)
 	}
-	if !strings.Contains(part(t, page, "again"), `--url &#39;&#34;&gt;`) {
+	if !strings.Contains(section(t, page, "again"), `--url &#39;&#34;&gt;`) {
 		t.Error("the command does not quote the URL")
 	}
 }
 
-func TestEmptyReports(t *testing.T) {
+func TestEmptyReportExplainsEachMissingSection(t *testing.T) {
 	t.Parallel()
-	page := drawn(t, &report.Report{})
+	page := renderPage(t, &report.Report{})
 	for id, want := range map[string]string{
 		"curve": "at least two measured stages", "time": "shorter than one second", "decisions": "no decisions", "thresholds": "no thresholds",
 		"faults": "No faults were injected", "resources": "Not measured", "model": "could not be fitted", "costs": "No claim was answered",
 	} {
-		if !strings.Contains(part(t, page, id), want) {
-			t.Errorf("section %q does not say %q", id, want)
+		if !strings.Contains(section(t, page, id), want) {
+			t.Errorf("section %q lacks %q", id, want)
 		}
 	}
 	if strings.Contains(page, "NaN") || strings.Contains(page, "Inf") {
-		t.Error("nothing was divided by nothing")
+		t.Error("the page contains NaN or Inf")
 	}
 }
 
-func TestLongRunsMakeNoLongPages(t *testing.T) {
+func TestLongRunIsDownsampledAndKeepsItsWorstLatency(t *testing.T) {
 	t.Parallel()
 	r := reporttest.Sample()
-	one, look := r.Intervals[0], r.Usage[0]
+	interval, usage := r.Intervals[0], r.Usage[0]
 	r.Intervals, r.Usage = nil, nil
 	for i := range 10_001 {
-		one.At, look.At = time.Duration(i+1)*time.Second, time.Duration(i+1)*time.Second
-		look.CPU = float64(i)
-		one.IntendedP99 = 10 * time.Millisecond
+		interval.At, usage.At = time.Duration(i+1)*time.Second, time.Duration(i+1)*time.Second
+		usage.CPU = float64(i)
+		interval.IntendedP99 = 10 * time.Millisecond
 		if i == 5_432 {
-			one.IntendedP99 = 77 * time.Second
+			interval.IntendedP99 = 77 * time.Second
 		}
-		r.Intervals, r.Usage = append(r.Intervals, one), append(r.Usage, look)
+		r.Intervals, r.Usage = append(r.Intervals, interval), append(r.Usage, usage)
 	}
-	page := drawn(t, r)
+	page := renderPage(t, r)
 	if len(page) > 1<<20 {
-		t.Errorf("%d bytes", len(page))
+		t.Errorf("the page has %d bytes, want at most 1 MiB", len(page))
 	}
-	if text := part(t, page, "time"); !strings.Contains(text, "77 s") || !strings.Contains(text, "Each point is 42 seconds") {
-		t.Error("the worst second is not shown, or it is not said what a point is")
+	if text := section(t, page, "time"); !strings.Contains(text, "77 s") || !strings.Contains(text, "Each point is 42 seconds") {
+		t.Error("the time section lacks the 77 s spike or the note on 42 seconds per point")
 	}
 }
 
-func TestNothingIsAFlatLine(t *testing.T) {
+func TestAllZeroSeriesDoesNotGetATinyAxis(t *testing.T) {
 	t.Parallel()
-	text := part(t, drawn(t, reporttest.Sample()), "time") // nothing waits in it
+	text := section(t, renderPage(t, reporttest.Sample()), "time") // the sample's backlog is always 0
 	if strings.Contains(text, "e-1") {
-		t.Error("an axis of nothing is magnified")
+		t.Error("an axis has labels in scientific notation")
 	}
 }
 
-func TestGapsAreNoLines(t *testing.T) {
+func TestServerRestartLeavesAGapInTheCPUChart(t *testing.T) {
 	t.Parallel()
 	r := reporttest.Sample()
-	r.Usage[20].CPU = 0 // started again
-	text := part(t, drawn(t, r), "resources")
+	r.Usage[20].CPU = 0 // a restart resets the counter
+	text := section(t, renderPage(t, r), "resources")
 	path := regexp.MustCompile(`<path class="line s1" d="([^"]*)"`).FindStringSubmatch(text)
 	if path == nil || strings.Count(path[1], "M") != 2 {
-		t.Errorf("cores in use: %v; want two lines", path)
+		t.Errorf("path of the cores chart = %v, want two segments (two M commands)", path)
 	}
 }
 
+// Every report that Read accepts must render, and compare as equal to itself.
 func FuzzPage(f *testing.F) {
 	var b bytes.Buffer
 	if err := reporttest.Sample().Write(&b); err != nil {
@@ -277,13 +280,13 @@ func FuzzPage(f *testing.F) {
 		if err != nil {
 			return
 		}
-		page := drawn(t, r)
+		page := renderPage(t, r)
 		if strings.Contains(page, `="NaN`) || strings.Contains(page, "MNaN") || strings.Contains(page, "Inf ") {
-			t.Error("a chart has no place for something")
+			t.Error("a chart has NaN or Inf coordinates")
 		}
 		c := report.Compare(r, r, report.ToleranceDefault)
 		if worse := c.Regressions(0.1); worse != nil {
-			t.Errorf("it is worse than itself: %q", worse)
+			t.Errorf("regressions against itself = %q, want none", worse)
 		}
 		if err := r.Write(io.Discard); err != nil {
 			t.Error(err)
