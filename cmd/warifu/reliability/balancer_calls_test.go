@@ -21,8 +21,8 @@ import (
 
 const claimServicePath = "/warifu.v1.ClaimService/"
 
-// exchange posts a JSON body, or sends a GET if there is none. The status is 0 after a network error.
-func exchange(t *testing.T, client *http.Client, url, body string) (status int, text string) {
+// httpCall posts a JSON body, or sends a GET if there is none. The status is 0 after a network error.
+func httpCall(t *testing.T, client *http.Client, url, body string) (status int, text string) {
 	t.Helper()
 	method := http.MethodPost
 	if body == "" {
@@ -49,22 +49,22 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 		h.set("console", "true")
 		h.set("max_connection_age", "1s")
 		var admin struct{ Key string }
-		newTerminal(t, program).read(&admin, "keys", "bootstrap", "--data", h.data())
+		newTerminal(t, currentProgram).runJSON(&admin, "keys", "bootstrap", "--data", h.dataDir())
 		b := start(t, []string{freeAddress(t), strings.TrimPrefix(h.start().url, "http://")}) // the first is down
 		expect := func(client *http.Client, path, body string, wantStatus int, want string) {
 			t.Helper()
-			if status, text := exchange(t, client, b.tlsURL+path, body); status != wantStatus || !strings.Contains(text, want) {
+			if status, text := httpCall(t, client, b.tlsURL+path, body); status != wantStatus || !strings.Contains(text, want) {
 				t.Errorf("%s: %d %.300s; want %d with %s", path, status, text, wantStatus, want)
 			}
 		}
-		worker := &http.Client{Transport: bearer{h.key, b.tlsClient.Transport}}
+		worker := &http.Client{Transport: bearerTransport{h.key, b.tlsClient.Transport}}
 		claim := func(event, more string) string {
-			return fmt.Sprintf(`{"consumer":%q,"eventId":%q,"attemptId":%q,%s}`, regrant, event, uuid.NewString(), more)
+			return fmt.Sprintf(`{"consumer":%q,"eventId":%q,"attemptId":%q,%s}`, regrantConsumer, event, uuid.NewString(), more)
 		}
 
 		// The wait outlasts nginx's timeout for other calls, and the connection's age.
 		expect(worker, claimServicePath+"Claim", claim("held", `"lease":"120s"`), http.StatusOK, "GRANTED")
-		expect(worker, claimServicePath+"Claim", claim("held", fmt.Sprintf(`"wait":"%ds"`, min(times(5), 30))), http.StatusOK, "IN_PROGRESS")
+		expect(worker, claimServicePath+"Claim", claim("held", fmt.Sprintf(`"wait":"%ds"`, min(soakScaled(5), 30))), http.StatusOK, "IN_PROGRESS")
 
 		batch := func(size int) string {
 			items := make([]string, size)
@@ -78,7 +78,7 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 		expect(worker, claimServicePath+"BatchClaim", batch(32), http.StatusBadRequest, "REASON_INVALID_FIELD")
 
 		const platform = "/warifu.v1.PlatformAdminService/"
-		expect(&http.Client{Transport: bearer{admin.Key, b.tlsClient.Transport}}, platform+"CreateTenant", `{"name":"billing","change":{"reason":"test"}}`, http.StatusOK, "billing")
+		expect(&http.Client{Transport: bearerTransport{admin.Key, b.tlsClient.Transport}}, platform+"CreateTenant", `{"name":"billing","change":{"reason":"test"}}`, http.StatusOK, "billing")
 
 		jar, err := cookiejar.New(nil)
 		noError(t, err)
@@ -119,13 +119,13 @@ func TestBalancerNeverResendsACall(t *testing.T) {
 		for _, method := range []string{"Claim", "BatchClaim", "Complete", "Reconcile"} {
 			url := b.tlsURL + claimServicePath + method
 			for range 4 { // balancers retry more readily on a reused connection
-				if status, text := exchange(t, b.tlsClient, url, "{}"); status != http.StatusOK {
-					t.Fatalf("%s: %d %s", method, status, text)
+				if status, text := httpCall(t, b.tlsClient, url, "{}"); status != http.StatusOK {
+					t.Fatalf("%s: status %d %s, want 200", method, status, text)
 				}
 			}
-			exchange(t, b.tlsClient, url, "crash")
+			httpCall(t, b.tlsClient, url, "crash")
 			if n := received.Swap(0); n != 1 {
-				t.Errorf("%s arrived %d times", method, n)
+				t.Errorf("%s reached the servers %d times, want 1", method, n)
 			}
 		}
 	})
@@ -156,31 +156,31 @@ func TestBalancerLeavesAFrozenServerAfterAllHaveFailed(t *testing.T) {
 	defer close(release)
 	url := b.tlsURL + claimServicePath
 	for range 2 {
-		exchange(t, b.tlsClient, url+"Claim", "crash")
+		httpCall(t, b.tlsClient, url+"Claim", "crash")
 	}
 	stream.Go(func() {
 		for try := 0; try < 10 && !holding.Load(); try++ {
-			exchange(t, b.tlsClient, url+"Claim", "stream")
+			httpCall(t, b.tlsClient, url+"Claim", "stream")
 		}
 	})
 	poll.Eventually(t, "the healthy server has a long call", holding.Load)
 	frozen.Store(true)
 	const tries = 5 // of 4 s each, in the 20 s that a default lease has left at its first renewal
 	for range tries {
-		if status, _ := exchange(t, b.tlsClient, url+"Extend", "{}"); status == http.StatusOK {
+		if status, _ := httpCall(t, b.tlsClient, url+"Extend", "{}"); status == http.StatusOK {
 			return
 		}
 	}
 	t.Errorf("%d calls in a row went to the frozen server", tries)
 }
 
-func TestBalancerEndsAnAbandonedWait(t *testing.T) {
+func TestBalancerCancelsTheCallWhenItsClientDisconnects(t *testing.T) {
 	eachBalancer(t, func(t *testing.T, start startBalancer) { //nolint:thelper // a subtest
-		client, leave := context.WithCancel(t.Context())
-		defer leave()
+		clientCtx, disconnect := context.WithCancel(t.Context())
+		defer disconnect()
 		var ended atomic.Bool
 		backend := fakeBackend(t, &fakeHealth{}, func(ctx context.Context, _ string) {
-			leave()
+			disconnect()
 			<-ctx.Done()
 			ended.Store(true)
 		})
@@ -189,7 +189,7 @@ func TestBalancerEndsAnAbandonedWait(t *testing.T) {
 			edits = []string{" 45s", " 1h"}
 		}
 		b := start(t, []string{backend}, edits...)
-		request, err := http.NewRequestWithContext(client, http.MethodPost, b.tlsURL+claimServicePath+"Claim", strings.NewReader("{}"))
+		request, err := http.NewRequestWithContext(clientCtx, http.MethodPost, b.tlsURL+claimServicePath+"Claim", strings.NewReader("{}"))
 		noError(t, err)
 		if response, err := b.tlsClient.Do(request); err == nil {
 			noError(t, response.Body.Close())
@@ -207,15 +207,16 @@ func TestBalancerLetsADrainingServerFinish(t *testing.T) {
 		}
 	})})
 	url := b.tlsURL + claimServicePath + "Claim"
-	if status, text := exchange(t, b.tlsClient, url, "{}"); status != http.StatusOK {
-		t.Errorf("the call in flight: %d %s", status, text)
+	if status, text := httpCall(t, b.tlsClient, url, "{}"); status != http.StatusOK {
+		t.Errorf("the call in flight got %d %s, want 200", status, text)
 	}
 	poll.Eventually(t, "the server gets no new calls", func() bool {
-		status, _ := exchange(t, b.tlsClient, url, "{}")
+		status, _ := httpCall(t, b.tlsClient, url, "{}")
 		return status == http.StatusServiceUnavailable
 	})
 }
 
+// HAProxy avoids a server whose database is down, unless that is true of all of them.
 func TestBalancerPrefersServersWithADatabase(t *testing.T) {
 	t.Parallel()
 	var (
@@ -230,10 +231,10 @@ func TestBalancerPrefersServersWithADatabase(t *testing.T) {
 		health[i].storeDown.Store(true)
 		poll.Eventually(t, "the check fails", func() bool { return strings.Contains(b.Output(), fmt.Sprintf("servers/warifu%d is stopping", i+1)) })
 		for range 10 {
-			exchange(t, b.tlsClient, b.tlsURL+claimServicePath+"Claim", "{}")
+			httpCall(t, b.tlsClient, b.tlsURL+claimServicePath+"Claim", "{}")
 		}
 		if first, second := calls[0].Swap(0), calls[1].Swap(0); first+second != 10 || first > 0 != wantFirstUsed {
-			t.Errorf("%d servers without a database: they got %d and %d of 10 calls", i+1, first, second)
+			t.Errorf("%d servers without a database: calls = %d and %d, want 10 in all, with the first server used = %v", i+1, first, second, wantFirstUsed)
 		}
 	}
 }

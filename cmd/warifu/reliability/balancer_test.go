@@ -122,7 +122,7 @@ func (b *balancer) awaitFirstChecks() {
 	b.t.Helper()
 	poll.Eventually(b.t, "the balancer has its routes and has checked the servers", func() bool {
 		for range 30 {
-			if status, _ := exchange(b.t, b.tlsClient, b.tlsURL+"/readyz", ""); status != http.StatusOK {
+			if status, _ := httpCall(b.t, b.tlsClient, b.tlsURL+"/readyz", ""); status != http.StatusOK {
 				return false
 			}
 		}

@@ -21,7 +21,7 @@ import (
 // currentSDKs are the keys of trafficCommands for this checkout.
 var currentSDKs = []string{"Go", "TypeScript"}
 
-// trafficCommands returns the command that runs testdata/traffic with each SDK. The long form adds
+// trafficCommands returns the command that runs testdata/traffic with each SDK. A soak run adds
 // the SDKs of the latest release.
 func trafficCommands(t *testing.T) map[string][]string {
 	t.Helper()
@@ -36,7 +36,7 @@ func trafficCommands(t *testing.T) map[string][]string {
 		return []string{"node", "testdata/traffic/main.mjs", dist}
 	}
 	commands := map[string][]string{"Go": {buildTestdata(t, "traffic", currentVersion)}, "TypeScript": node(root)}
-	if os.Getenv(soak) == "" {
+	if os.Getenv(soakEnv) == "" {
 		return commands
 	}
 	release := mustBuild(t, latestRelease)

@@ -12,47 +12,46 @@ import (
 )
 
 const (
-	// fatalLease is the lease of an attempt that will not end it itself: every
-	// test that waits for a lapse waits this long. Twice the least lease, so
-	// that a slow reply on a busy machine is not a lapse.
-	fatalLease = 2 * time.Second
-	// calmLease is the lease of attempts that are not to lapse.
-	calmLease = 5 * time.Minute
-	// untilLapse lets the server answer when the lease ahead has lapsed.
-	untilLapse = 30 * time.Second
+	// expiringLease is for attempts whose lease the test waits out. It is twice the minimum,
+	// so that a slow reply on a busy machine does not make it expire.
+	expiringLease = 2 * time.Second
+	// lastingLease is for attempts whose lease must not expire.
+	lastingLease = 5 * time.Minute
+	// waitForExpiry is how long a claim waits at the server for an earlier lease to expire.
+	waitForExpiry = 30 * time.Second
 )
 
-// crashRow is a line of the table: what the contract says about a worker that
-// dies at a point and whose event is delivered twice more.
+// crashRow is what the contract specifies when a worker dies at a given point, and its event
+// is then delivered twice more.
 type crashRow struct {
 	consumer, dieAt string
 	decisions       []string // of the three deliveries
-	attempts        uint32   // grants in all
-	effects         int      // how often the stock was touched
+	attempts        uint32   // total number of grants
+	effects         int      // how often the stock was reduced
 	takeover        string   // of the last grant
 	final           warifu.State
 }
 
 func crashTable() []crashRow {
-	granted := []string{"GRANTED", "DUPLICATE", "DUPLICATE"}
-	again := []string{"GRANTED", "GRANTED", "DUPLICATE"}
-	doubt := []string{"GRANTED", "IN_DOUBT", "IN_DOUBT"}
+	ranOnce := []string{"GRANTED", "DUPLICATE", "DUPLICATE"}
+	takenOver := []string{"GRANTED", "GRANTED", "DUPLICATE"}
+	inDoubt := []string{"GRANTED", "IN_DOUBT", "IN_DOUBT"}
 	return []crashRow{
-		{regrant, nowhere, granted, 1, 1, "NONE", warifu.StateCompleted},
-		{regrant, afterClaim, again, 2, 1, "LEASE_LAPSED", warifu.StateCompleted},
-		// Not promised, and said so: a lease cannot know that the effect
-		// happened. The takeover says that it may have.
-		{regrant, afterEffect, again, 2, 2, "LEASE_LAPSED", warifu.StateCompleted},
-		{regrant, afterCompletion, granted, 1, 1, "NONE", warifu.StateCompleted},
-		{hold, nowhere, granted, 1, 1, "NONE", warifu.StateCompleted},
-		{hold, afterClaim, doubt, 1, 0, "NONE", warifu.StateInDoubt},
-		{hold, afterEffect, doubt, 1, 1, "NONE", warifu.StateInDoubt},
-		{hold, afterCompletion, granted, 1, 1, "NONE", warifu.StateCompleted},
+		{regrantConsumer, noCrash, ranOnce, 1, 1, "NONE", warifu.StateCompleted},
+		{regrantConsumer, afterClaim, takenOver, 2, 1, "LEASE_LAPSED", warifu.StateCompleted},
+		// REGRANT repeats the effect here, as documented: the server cannot know that it
+		// happened. The takeover warns the second handler that it may have.
+		{regrantConsumer, afterEffect, takenOver, 2, 2, "LEASE_LAPSED", warifu.StateCompleted},
+		{regrantConsumer, afterCompletion, ranOnce, 1, 1, "NONE", warifu.StateCompleted},
+		{holdConsumer, noCrash, ranOnce, 1, 1, "NONE", warifu.StateCompleted},
+		{holdConsumer, afterClaim, inDoubt, 1, 0, "NONE", warifu.StateInDoubt},
+		{holdConsumer, afterEffect, inDoubt, 1, 1, "NONE", warifu.StateInDoubt},
+		{holdConsumer, afterCompletion, ranOnce, 1, 1, "NONE", warifu.StateCompleted},
 	}
 }
 
-// TestWorkerCrashOutcomeFollowsLeaseLossPolicy: a handler takes 3 from a stock of 100, and its process dies.
-// Effects, attempts and decisions are counted apart.
+// A handler takes 3 items from a stock of 100, and its process is killed. The test checks
+// decisions, attempts and effects separately, and logs them as a table.
 func TestWorkerCrashOutcomeFollowsLeaseLossPolicy(t *testing.T) {
 	t.Parallel()
 	p := newHost(t).start()
@@ -65,7 +64,7 @@ func TestWorkerCrashOutcomeFollowsLeaseLossPolicy(t *testing.T) {
 	for i, row := range rows {
 		t.Run(fmt.Sprint(row.consumer, " ", cmp.Or(row.dieAt, "no crash")), func(t *testing.T) {
 			t.Parallel()
-			c := &crash{t: t, row: row, process: p, client: p.sdk(nil), stock: newStock(t), event: fmt.Sprint("order-", i)}
+			c := &crashCase{t: t, row: row, process: p, client: p.sdk(nil), stock: newStock(t), event: fmt.Sprint("order-", i)}
 			lines[i] = c.run()
 		})
 	}
@@ -73,7 +72,7 @@ func TestWorkerCrashOutcomeFollowsLeaseLossPolicy(t *testing.T) {
 
 const crashLine = "%-8v %-17v %-30v %-9v %-8v %-5v %-10v %v"
 
-type crash struct {
+type crashCase struct {
 	t       *testing.T
 	row     crashRow
 	process *process
@@ -82,38 +81,38 @@ type crash struct {
 	event   string
 }
 
-func (c *crash) orders(take int, lease time.Duration, dieAt string) orders {
-	return orders{
+func (c *crashCase) workerConfig(take int, lease time.Duration, dieAt string) workerConfig {
+	return workerConfig{
 		URL: c.process.url, Key: c.process.key, Consumer: c.row.consumer, Event: c.event, Take: take,
-		Lease: lease, Wait: untilLapse, Stock: c.stock, DieAt: dieAt,
+		Lease: lease, Wait: waitForExpiry, Stock: c.stock, DieAt: dieAt,
 	}
 }
 
-// run plays the row and returns its line.
-func (c *crash) run() string {
+// run executes the row, and returns its line of the logged table.
+func (c *crashCase) run() string {
 	c.t.Helper()
-	first := c.orders(3, fatalLease, c.row.dieAt)
-	if c.row.dieAt == nowhere {
-		first.Lease = calmLease
+	first := c.workerConfig(3, expiringLease, c.row.dieAt)
+	if c.row.dieAt == noCrash {
+		first.Lease = lastingLease
 	}
 	deliveries := []delivery{
-		hire(c.t, first).finish(),
-		hire(c.t, c.orders(3, calmLease, nowhere)).finish(),
-		hire(c.t, c.orders(3, calmLease, nowhere)).finish(),
+		startWorker(c.t, first).finish(),
+		startWorker(c.t, c.workerConfig(3, lastingLease, noCrash)).finish(),
+		startWorker(c.t, c.workerConfig(3, lastingLease, noCrash)).finish(),
 	}
 	before := c.lookup()
 	c.check(deliveries, &before)
-	reused := c.reuse(&before)
+	reused := c.checkIDReuse(&before)
 	var decisions []string
 	for _, d := range deliveries {
 		decisions = append(decisions, d.decision())
 	}
-	left, effects := c.stock.look(c.t)
+	left, effects := c.stock.read(c.t)
 	return fmt.Sprintf(crashLine, strings.ToUpper(c.row.consumer), cmp.Or(c.row.dieAt, "no crash"), strings.Join(decisions, " "),
 		before.Attempt, effects, left, before.State, reused)
 }
 
-func (c *crash) lookup() warifu.Record {
+func (c *crashCase) lookup() warifu.Record {
 	c.t.Helper()
 	rec, err := c.client.Lookup(c.t.Context(), c.row.consumer, c.event)
 	if err != nil {
@@ -122,8 +121,8 @@ func (c *crash) lookup() warifu.Record {
 	return rec
 }
 
-// check compares with the row, and what was replayed with what was stored.
-func (c *crash) check(deliveries []delivery, rec *warifu.Record) {
+// check compares the deliveries and the record with the row, and each replay with the stored result.
+func (c *crashCase) check(deliveries []delivery, rec *warifu.Record) {
 	c.t.Helper()
 	grants := uint32(0)
 	var fence int64
@@ -134,7 +133,7 @@ func (c *crash) check(deliveries []delivery, rec *warifu.Record) {
 		if g := d.granted; g != nil {
 			grants++
 			if g.Number != grants || g.Fence <= fence {
-				c.t.Errorf("delivery %d: attempt %d with fence %d after %d grants and fence %d", i+1, g.Number, g.Fence, grants-1, fence)
+				c.t.Errorf("delivery %d: attempt %d with fence %d, want the attempt after %d with a fence above %d", i+1, g.Number, g.Fence, grants-1, fence)
 			}
 			fence = g.Fence
 		}
@@ -142,10 +141,10 @@ func (c *crash) check(deliveries []delivery, rec *warifu.Record) {
 			continue
 		}
 		if want := c.row.decisions[i] != "IN_DOUBT"; d.done.Accepted != want || d.done.Applied != (d.granted != nil) {
-			c.t.Errorf("delivery %d: accepted %v, applied %v: %+v", i+1, d.done.Accepted, d.done.Applied, d.done)
+			c.t.Errorf("delivery %d: accepted %v, applied %v; want accepted unless in doubt, and applied only if granted: %+v", i+1, d.done.Accepted, d.done.Applied, d.done)
 		}
 		if c.row.decisions[i] == "DUPLICATE" && d.done.Body != string(rec.Stored.Body) {
-			c.t.Errorf("delivery %d was replayed %q, stored is %q", i+1, d.done.Body, rec.Stored.Body)
+			c.t.Errorf("delivery %d: replayed %q, want the stored %q", i+1, d.done.Body, rec.Stored.Body)
 		}
 	}
 	if grants != c.row.attempts || rec.Attempt != grants || rec.Fence != fence || rec.State != c.row.final || rec.Takeover.String() != c.row.takeover {
@@ -156,30 +155,30 @@ func (c *crash) check(deliveries []delivery, rec *warifu.Record) {
 		wantBody = fmt.Sprintf("took 3, left %d, attempt %d", stockStart-3*c.row.effects, c.row.attempts)
 	}
 	if string(rec.Stored.Body) != wantBody {
-		c.t.Errorf("stored is %q, want %q", rec.Stored.Body, wantBody)
+		c.t.Errorf("stored result = %q, want %q", rec.Stored.Body, wantBody)
 	}
-	c.untouched()
+	c.checkStock()
 }
 
-// untouched: the stock is what the row says, and says itself so in two ways.
-func (c *crash) untouched() {
+// checkStock compares the number of effects and the items left with the row.
+func (c *crashCase) checkStock() {
 	c.t.Helper()
-	if left, effects := c.stock.look(c.t); effects != c.row.effects || left != stockStart-3*c.row.effects {
+	if left, effects := c.stock.read(c.t); effects != c.row.effects || left != stockStart-3*c.row.effects {
 		c.t.Errorf("%d effects and %d left, want %d and %d", effects, left, c.row.effects, stockStart-3*c.row.effects)
 	}
 }
 
-// reuse sends another order under the same event ID: it is refused, and
-// nothing changes. It returns the decision.
-func (c *crash) reuse(before *warifu.Record) string {
+// checkIDReuse delivers different content under the same event ID. It must get MISMATCH and
+// change nothing. It returns the decision.
+func (c *crashCase) checkIDReuse(before *warifu.Record) string {
 	c.t.Helper()
-	d := hire(c.t, c.orders(4, calmLease, nowhere)).finish()
+	d := startWorker(c.t, c.workerConfig(4, lastingLease, noCrash)).finish()
 	if d.decision() != "MISMATCH" || d.done.Accepted || d.done.Body != "" {
-		c.t.Errorf("the same event ID with 4: %s, %+v", d.decision(), d.done)
+		c.t.Errorf("same event ID with different content: %s, %+v; want MISMATCH without a result", d.decision(), d.done)
 	}
 	if after := c.lookup(); !reflect.DeepEqual(*before, after) {
 		c.t.Errorf("a mismatch changed the record from %+v to %+v", *before, after)
 	}
-	c.untouched()
+	c.checkStock()
 	return d.decision()
 }

@@ -9,14 +9,14 @@ import (
 )
 
 // This test is CPU-bound, so it does not run in parallel with the tests that generate load.
-func TestExportReadsFullSizePages(t *testing.T) {
+func TestExportIncludesTenantsAndConsumersBeyondOnePage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: makes 1,002 registry changes")
 	}
 	h := newHost(t)
-	cli := terminal{t: t, program: program, home: h.dir}
+	cli := terminal{t: t, program: currentProgram, home: h.dir}
 	var admin struct{ Key string }
-	cli.read(&admin, "keys", "bootstrap", "--data", h.data())
+	cli.runJSON(&admin, "keys", "bootstrap", "--data", h.dataDir())
 	cli.env = []string{"WARIFU_URL=" + h.start().url, "WARIFU_API_KEY=" + admin.Key}
 	apply := func(text string, flags ...string) string {
 		t.Helper()

@@ -23,31 +23,30 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// The consumers of every server here.
+// Every host has two consumers, named after their policy for an expired lease.
 const (
-	regrant = "regrant"
-	hold    = "hold"
+	regrantConsumer = "regrant"
+	holdConsumer    = "hold"
 )
 
-// patience bounds waiting for another process on a busy machine.
-const patience = time.Minute
+// waitTimeout bounds each wait for another process on a busy machine.
+const waitTimeout = time.Minute
 
-// host is a folder with a configuration and the data of one server, which
-// outlive its processes.
+// host is a directory with one server's configuration and data, which outlive its processes.
 type host struct {
 	t       *testing.T
 	dir     string
 	key     string
-	program string // of its next processes; empty: the one under test
+	program string // the binary of its next processes; empty means the one under test
 }
 
-// newHost keeps its claims in its own folder.
+// newHost returns a host with an embedded store.
 func newHost(t *testing.T) *host {
 	t.Helper()
-	return hostOn(t, newCredential(), "")
+	return newHostWithStore(t, newCredential(), "")
 }
 
-// credential is an API key, and what a server keeps of it.
+// credential is an API key, and the hash that a server stores.
 type credential struct {
 	text string
 	key  tenant.Key
@@ -58,14 +57,13 @@ func newCredential() credential {
 	return credential{text, key}
 }
 
-// hostOn keeps its claims in the store of a URL; its own folder where there is
-// none.
-func hostOn(t *testing.T, c credential, store string) *host {
+// newHostWithStore returns a host that uses the store URL, or an embedded store if that is empty.
+func newHostWithStore(t *testing.T, c credential, store string) *host {
 	t.Helper()
 	h := &host{t: t, dir: t.TempDir(), key: c.text}
-	place := "data: " + filepath.Join(h.dir, "data")
+	storeSetting := "data: " + filepath.Join(h.dir, "data")
 	if store != "" {
-		place = fmt.Sprintf("store: %q", store)
+		storeSetting = fmt.Sprintf("store: %q", store)
 	}
 	config := fmt.Sprintf(`listen: 127.0.0.1:0
 metrics_listen: ""
@@ -81,22 +79,22 @@ tenants:
     consumers:
       - {name: %s, redelivery_window: 4h}
       - {name: %s, redelivery_window: 4h, on_lease_loss: HOLD}
-`, place, c.key.ID, hex.EncodeToString(c.key.SecretSHA256[:]), regrant, hold)
-	if err := os.WriteFile(h.config(), []byte(config), 0o600); err != nil {
+`, storeSetting, c.key.ID, hex.EncodeToString(c.key.SecretSHA256[:]), regrantConsumer, holdConsumer)
+	if err := os.WriteFile(h.configPath(), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return h
 }
 
-func (h *host) config() string { return filepath.Join(h.dir, "warifu.yaml") }
+func (h *host) configPath() string { return filepath.Join(h.dir, "warifu.yaml") }
 
 // set changes or adds a top-level setting for the host's next processes.
 func (h *host) set(key, value string) {
 	h.t.Helper()
-	text, err := os.ReadFile(h.config())
+	text, err := os.ReadFile(h.configPath())
 	noError(h.t, err)
 	text = regexp.MustCompile(`(?m)^`+key+`:.*\n`).ReplaceAll(text, nil)
-	noError(h.t, os.WriteFile(h.config(), fmt.Appendf(text, "%s: %s\n", key, value), 0o600))
+	noError(h.t, os.WriteFile(h.configPath(), fmt.Appendf(text, "%s: %s\n", key, value), 0o600))
 }
 
 // process is one run of a server or a proxy.
@@ -111,7 +109,7 @@ type process struct {
 func (h *host) launch() *process {
 	h.t.Helper()
 	testbinary.Track(h.t)
-	cmd := subprocess.Command(cmp.Or(h.program, program), "serve", "--config", h.config())
+	cmd := subprocess.Command(cmp.Or(h.program, currentProgram), "serve", "--config", h.configPath())
 	cmd.Dir = h.dir
 	return &process{Process: subprocess.MustStart(h.t, cmd), t: h.t, key: h.key}
 }
@@ -132,7 +130,7 @@ func (p *process) mustKill() {
 	p.t.Helper()
 	p.Kill()
 	if !wasKilled(p.Process) {
-		p.t.Fatalf("the server ended by itself: %v\n%s", p.State(), p.Tail())
+		p.t.Fatalf("the server exited before it was killed: %v\n%s", p.State(), p.Tail())
 	}
 }
 
@@ -154,8 +152,8 @@ func (p *process) mustStop() {
 func (p *process) metrics() string {
 	p.t.Helper()
 	address := p.MustAwaitOutput(p.t, `"msg":"metrics".*?"listen":"([^"]+)"`)
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
-	status, text := exchange(p.t, client, "http://"+address+"/metrics", "")
+	client := &http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	status, text := httpCall(p.t, client, "http://"+address+"/metrics", "")
 	if status != http.StatusOK {
 		p.t.Fatalf("metrics: %d %s", status, text)
 	}
@@ -178,32 +176,32 @@ func sumMetric(pattern string, servers ...*process) (total float64) {
 	return total
 }
 
-// api is the generated client: what is sent and answered is seen as it is.
-type api = warifuv1connect.ClaimServiceClient
+// claimClient is the generated client. Unlike the SDK, it does not retry or batch.
+type claimClient = warifuv1connect.ClaimServiceClient
 
-// dial returns a client of the process; wrap, unless nil, stands between the
-// client and the network. Connections end with the test or with hangUp.
-func (p *process) dial(wrap func(http.RoundTripper) http.RoundTripper) (client api, hangUp func()) {
-	network := newNetwork()
+// dial returns a client of the process. If wrap is not nil, it wraps the transport.
+// Connections close when the test ends, or with hangUp.
+func (p *process) dial(wrap func(http.RoundTripper) http.RoundTripper) (client claimClient, hangUp func()) {
+	network := newHTTPTransport()
 	p.t.Cleanup(network.CloseIdleConnections)
-	var trip http.RoundTripper = bearer{p.key, network}
+	var roundTripper http.RoundTripper = bearerTransport{p.key, network}
 	if wrap != nil {
-		trip = wrap(trip)
+		roundTripper = wrap(roundTripper)
 	}
-	transport := connecthttp.NewTransport(&http.Client{Transport: trip}, p.url, connecthttp.WithCompressors())
+	transport := connecthttp.NewTransport(&http.Client{Transport: roundTripper}, p.url, connecthttp.WithCompressors())
 	return warifuv1connect.NewClaimServiceClient(connect.NewClient(transport)), network.CloseIdleConnections
 }
 
-// sdk returns the product's own client.
+// sdk returns a Go SDK client of the process.
 func (p *process) sdk(wrap func(http.RoundTripper) http.RoundTripper, opts ...warifu.Option) *warifu.Client {
 	p.t.Helper()
-	network := newNetwork()
+	network := newHTTPTransport()
 	p.t.Cleanup(network.CloseIdleConnections)
-	var trip http.RoundTripper = network
+	var roundTripper http.RoundTripper = network
 	if wrap != nil {
-		trip = wrap(trip)
+		roundTripper = wrap(roundTripper)
 	}
-	opts = append([]warifu.Option{warifu.WithAPIKey(p.key), warifu.WithHTTPClient(&http.Client{Transport: trip})}, opts...)
+	opts = append([]warifu.Option{warifu.WithAPIKey(p.key), warifu.WithHTTPClient(&http.Client{Transport: roundTripper})}, opts...)
 	c, err := warifu.New(p.url, opts...)
 	if err != nil {
 		p.t.Fatal(err)
@@ -216,20 +214,20 @@ func (p *process) sdk(wrap func(http.RoundTripper) http.RoundTripper, opts ...wa
 	return c
 }
 
-// connsMax keeps every connection of a test for its next call.
+// connsMax is high enough that no idle connection is closed between calls.
 const connsMax = 256
 
-func newNetwork() *http.Transport {
+func newHTTPTransport() *http.Transport {
 	return &http.Transport{MaxIdleConnsPerHost: connsMax, DisableCompression: true}
 }
 
-// bearer adds the credential.
-type bearer struct {
+// bearerTransport adds an API key to each request.
+type bearerTransport struct {
 	key  string
 	next http.RoundTripper
 }
 
-func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
+func (b bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("Authorization", "Bearer "+b.key)
 	return b.next.RoundTrip(r)

@@ -13,44 +13,44 @@ import (
 const (
 	leaseLength = time.Hour
 
-	killLanes   = 2 // servers that are killed side by side, each on a disk of its own
-	killClients = 6 // of each server
-	// killAfterMax: a kill comes after a random number of sends up to this.
+	killedServers = 2 // independent servers, tested in parallel
+	killClients   = 6 // per server
+	// killAfterMax bounds the random number of calls before each kill.
 	killAfterMax = 120
-	// One start in earlyKillEvery is killed on its way up, within earlyKillMax.
+	// One start in earlyKillEvery is killed during startup, within earlyKillMax.
 	earlyKillEvery = 6
 	earlyKillMax   = 150 * time.Millisecond
 )
 
-// TestAcknowledgedWritesSurviveServerKill kills a server at random moments under load and starts it
-// again on what is on the disk. Each client owns its keys, so it knows exactly
-// what may be true of them: nothing acknowledged may be lost, whoever resends
-// gets a definite answer, and everybody else is refused.
+// The test kills a server at random moments under load, and restarts it on the same data.
+// Each client has its own keys, and checks every response against the model of the contract.
+// No acknowledged write may be lost, a resend must get a definite response, and other
+// attempts must be refused.
 func TestAcknowledgedWritesSurviveServerKill(t *testing.T) {
 	t.Parallel()
-	for lane := range killLanes {
-		t.Run(fmt.Sprint(lane), func(t *testing.T) {
+	for i := range killedServers {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			k := &killing{t: t, host: newHost(t), rng: newRandom(t), history: newHistory()}
-			k.run(repeats(4, 192))
+			k := &killTest{t: t, host: newHost(t), rng: newRandom(t), history: newHistory()}
+			k.run(quickOrSoak(4, 192))
 		})
 	}
 }
 
-type killing struct {
+type killTest struct {
 	t       *testing.T
 	host    *host
 	rng     *rand.Rand
 	history *history
-	clients []*owner
+	clients []*keyOwner
 	sends   atomic.Int64
 }
 
-func (k *killing) run(cycles int) {
+func (k *killTest) run(cycles int) {
 	for i := range killClients {
-		k.clients = append(k.clients, &owner{killing: k, rng: fork(k.rng), number: i})
+		k.clients = append(k.clients, &keyOwner{killTest: k, rng: forkRandom(k.rng), number: i})
 	}
-	began, early := time.Now(), 0
+	start, early := time.Now(), 0
 	for cycle := range cycles {
 		if cycle%earlyKillEvery == 1 {
 			k.killEarly()
@@ -58,25 +58,25 @@ func (k *killing) run(cycles int) {
 		}
 		p := k.host.start()
 		client, hangUp := p.dial(nil)
-		k.each(func(o *owner) { o.recover(client, cycle) })
+		k.forEachClient(func(o *keyOwner) { o.checkAfterRestart(client, cycle) })
 		if k.t.Failed() {
 			return
 		}
-		k.work(p, client, cycle)
+		k.loadUntilKilled(p, client, cycle)
 		hangUp()
 	}
-	took := time.Since(began)
+	took := time.Since(start)
 	p := k.host.start()
 	client, hangUp := p.dial(nil)
-	k.each(func(o *owner) { o.recover(client, cycles); o.audit(client, cycles, o.keys) })
+	k.forEachClient(func(o *keyOwner) { o.checkAfterRestart(client, cycles); o.audit(client, cycles, o.keys) })
 	hangUp()
 	k.t.Logf("%d kills under load and %d while starting in %v (%.1f/s); %d keys", cycles, early, took.Round(time.Millisecond),
 		float64(cycles+early)/took.Seconds(), killClients*len(k.clients[0].keys))
-	k.promises()
+	k.checkHistory()
 }
 
-// killEarly kills a server that is recovering.
-func (k *killing) killEarly() {
+// killEarly kills a server during its startup recovery.
+func (k *killTest) killEarly() {
 	p := k.host.launch()
 	timer := time.NewTimer(time.Duration(k.rng.Int64N(int64(earlyKillMax))))
 	defer timer.Stop()
@@ -87,8 +87,8 @@ func (k *killing) killEarly() {
 	p.mustKill()
 }
 
-// work lets the clients work until the server has been killed under them.
-func (k *killing) work(p *process, c api, server int) {
+// loadUntilKilled runs the clients, and kills the server after a random number of calls.
+func (k *killTest) loadUntilKilled(p *process, c claimClient, server int) {
 	k.sends.Store(1 + k.rng.Int64N(killAfterMax))
 	kill := make(chan struct{})
 	due := sync.OnceFunc(func() { close(kill) })
@@ -97,24 +97,24 @@ func (k *killing) work(p *process, c api, server int) {
 	var clients sync.WaitGroup
 	for _, o := range k.clients {
 		clients.Go(func() {
-			for ctx.Err() == nil && o.turn(ctx, c, server) {
+			for ctx.Err() == nil && o.makeCall(ctx, c, server) {
 				if k.sends.Add(-1) <= 0 {
 					due()
 				}
 			}
-			due() // whoever stops early has found something
+			due() // a client stops early only after a failure
 		})
 	}
 	<-kill
 	p.Kill()
-	k.history.died(server)
+	k.history.serverDied(server)
 	stop()
 	clients.Wait()
-	k.history.died(server)
+	k.history.serverDied(server)
 	p.mustKill() // only now, because it can end the test
 }
 
-func (k *killing) each(f func(*owner)) {
+func (k *killTest) forEachClient(f func(*keyOwner)) {
 	var all sync.WaitGroup
 	for _, o := range k.clients {
 		all.Go(func() { f(o) })
@@ -122,11 +122,11 @@ func (k *killing) each(f func(*owner)) {
 	all.Wait()
 }
 
-// promises looks at the whole history once more, without the model.
-func (k *killing) promises() {
-	for key, events := range k.history.all() {
-		if err := keepsPromises(events); err != nil {
-			k.t.Errorf("%s: %v\n%s", key, err, lines(events))
+// checkHistory checks the invariants of the whole history, independently of the model.
+func (k *killTest) checkHistory() {
+	for key, events := range k.history.byKey() {
+		if err := checkInvariants(events); err != nil {
+			k.t.Errorf("%s: %v\n%s", key, err, formatHistory(events))
 		}
 	}
 }

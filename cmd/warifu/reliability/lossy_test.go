@@ -11,37 +11,37 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// loss is a way in which a reply is lost after the server has done its work.
-type loss uint8
+// replyLoss is a way in which a reply is lost after the server has done its work.
+type replyLoss uint8
 
 const (
-	keep     loss = iota
-	dropped       // the connection breaks before the reply
-	cutShort      // it breaks within the reply
-	badGate       // a proxy gives up and answers itself
-	timedOut      // nothing comes, and time is up: at once, since a short time-out would also hit slow replies
-	silent        // nothing comes, until the caller leaves
+	notLost    replyLoss = iota
+	dropped              // the connection breaks before the reply
+	cutShort             // it breaks within the reply
+	badGateway           // a proxy responds with 502
+	timedOut             // a timeout error at once, because a real short timeout would also hit slow replies
+	hangs                // no reply until the caller cancels
 )
 
-var lossNames = map[loss]string{dropped: "dropped", cutShort: "cut short", badGate: "bad gateway", timedOut: "timed out"}
+var lossNames = map[replyLoss]string{dropped: "dropped", cutShort: "cut short", badGateway: "bad gateway", timedOut: "timed out"}
 
 var errLost = errors.New("the reply was lost")
 
-// lossy is a network that loses replies. The server has always answered in
-// full before one is lost, so that the call has had its effect.
-type lossy struct {
+// lossyTransport loses replies. It first reads the whole reply, so the call has always
+// taken effect.
+type lossyTransport struct {
 	next http.RoundTripper
-	// choose says what becomes of a reply; it is called once for each.
-	choose func(*http.Request) loss
+	// choose is called once for each reply, and decides whether and how to lose it.
+	choose func(*http.Request) replyLoss
 }
 
-func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l *lossyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	response, err := l.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
 	how := l.choose(r)
-	if how == keep {
+	if how == notLost {
 		return response, nil
 	}
 	body, err := io.ReadAll(response.Body)
@@ -50,59 +50,59 @@ func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	switch how {
 	case cutShort:
-		response.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body[:len(body)/2]), broken{}))
+		response.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body[:len(body)/2]), failingReader{}))
 		return response, nil
-	case badGate:
+	case badGateway:
 		return &http.Response{
 			Status: "502 Bad Gateway", StatusCode: http.StatusBadGateway, Proto: r.Proto, ProtoMajor: 1, ProtoMinor: 1, Request: r,
 			Header: http.Header{"Content-Type": {"text/html"}}, Body: io.NopCloser(bytes.NewReader([]byte("<html>bad gateway</html>"))),
 		}, nil
 	case timedOut:
 		return nil, context.DeadlineExceeded
-	case silent:
+	case hangs:
 		<-r.Context().Done()
 		return nil, r.Context().Err()
-	case keep, dropped:
+	case notLost, dropped:
 	}
 	return nil, errLost
 }
 
-type broken struct{}
+type failingReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
+func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// losses loses the next replies in the ways it was told.
-type losses struct {
+// lossPlan loses the next replies in a given sequence of ways.
+type lossPlan struct {
 	mu struct {
 		sync.Mutex
-		next []loss
+		next []replyLoss
 		seen int // replies, lost or not
 	}
 }
 
-func (l *losses) plan(next ...loss) {
+func (l *lossPlan) loseNext(next ...replyLoss) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.next, l.mu.seen = next, 0
 }
 
-func (l *losses) choose(r *http.Request) loss {
-	if r.URL.Path == warifuv1connect.ClaimServiceGetPolicyProcedure { // the SDK asks beside the calls
-		return keep
+func (l *lossPlan) choose(r *http.Request) replyLoss {
+	if r.URL.Path == warifuv1connect.ClaimServiceGetPolicyProcedure { // the SDK fetches policies in the background
+		return notLost
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.seen++
 	if len(l.mu.next) == 0 {
-		return keep
+		return notLost
 	}
 	how := l.mu.next[0]
 	l.mu.next = l.mu.next[1:]
 	return how
 }
 
-// seen returns how many replies there were since the last plan.
-func (l *losses) seen() int {
+// replyCount returns the number of replies since the last call of loseNext.
+func (l *lossPlan) replyCount() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.seen

@@ -14,56 +14,56 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// Variables of the tests' own. No child sees a WARIFU_ one: the program refuses
-// those that it does not know.
+// Environment variables of the tests. Child processes get no WARIFU_ variable, because the
+// program rejects unknown ones.
 const (
-	asWorker = "GO_TEST_AS_WORKER" // a worker's orders: the test binary is that worker
-	soak     = "WARIFU_SOAK"       // not empty: the long form
-	prebuilt = "WARIFU_BINARY"     // the absolute path of a program to test instead of the working tree's
+	workerEnv = "GO_TEST_AS_WORKER" // a workerConfig as JSON; the test binary then acts as that worker
+	soakEnv   = "WARIFU_SOAK"       // if set, the tests run much longer
+	binaryEnv = "WARIFU_BINARY"     // the absolute path of a program to test instead of the working tree's
 )
 
-// soakFactor is how much longer the long form is.
+// soakFactor is how many times longer a soak run is.
 const soakFactor = 8
 
-// program is the path of the program under test, built once.
-var program string
+// currentProgram is the path of the binary under test, built once.
+var currentProgram string
 
 func TestMain(m *testing.M) {
-	if orders := os.Getenv(asWorker); orders != "" {
-		os.Exit(work(orders))
+	if config := os.Getenv(workerEnv); config != "" {
+		os.Exit(runWorker(config))
 	}
 	clitest.RunInParallel(4)
-	os.Exit(testAll(m))
+	os.Exit(runTests(m))
 }
 
-func testAll(m *testing.M) int {
-	program = os.Getenv(prebuilt)
-	if program == "" {
+func runTests(m *testing.M) int {
+	currentProgram = os.Getenv(binaryEnv)
+	if currentProgram == "" {
 		var err error
-		if program, err = testbinary.Build(); err != nil {
-			return failedMain(err)
+		if currentProgram, err = testbinary.Build(); err != nil {
+			return exitCodeFor(err)
 		}
 	}
 	if code := testdb.Run(m); code != 0 {
 		return code
 	}
 	if err := goleak.Find(); err != nil {
-		return failedMain(err)
+		return exitCodeFor(err)
 	}
 	return 0
 }
 
-func failedMain(err error) int {
+func exitCodeFor(err error) int {
 	fmt.Fprintln(os.Stderr, err)
 	return 1
 }
 
-// times is n, or many times n in the long form.
-func times(n int) int { return repeats(n, n*soakFactor) }
+// soakScaled returns n, multiplied by soakFactor in a soak run.
+func soakScaled(n int) int { return quickOrSoak(n, n*soakFactor) }
 
-// repeats selects the number of repetitions of the quick or the long form.
-func repeats(quick, long int) int {
-	if os.Getenv(soak) != "" {
+// quickOrSoak returns long in a soak run, and quick otherwise.
+func quickOrSoak(quick, long int) int {
+	if os.Getenv(soakEnv) != "" {
 		return long
 	}
 	return quick
@@ -76,8 +76,8 @@ func newRandom(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, seed))
 }
 
-// fork is a source of its own for one goroutine.
-func fork(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }
+// forkRandom derives a separate generator for one goroutine.
+func forkRandom(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }
 
 func noError(t *testing.T, err error) {
 	t.Helper()

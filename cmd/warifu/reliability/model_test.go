@@ -2,39 +2,39 @@ package reliability_test
 
 import "slices"
 
-// This is the contract's table once more, written from the document: what one
-// key is, and what every call makes of it and answers. Leases end only by the
-// lapse operation, and nothing expires.
+// This file is an independent model of the contract for one key, written from the
+// documentation. It gives each call's response and next state. Leases expire only through
+// the leaseExpiry operation, and records never expire.
 
 type phase uint8
 
 const (
 	absent phase = iota
 	held
-	lapsed // held, with its lease over
+	leaseExpired // held, but the lease has expired
 	released
 	completed
 )
 
-// state is one possible truth about a key.
-type state struct {
-	phase    phase
-	attempt  string // the last one
-	takeover string
-	number   uint32
-	fence    int64 // of the last grant; 0: granted, but nobody was told the fence
-	floor    int64 // no later grant's fence is at or below it
-	body     string
-	lapsedAt int64 // when the clock was moved past the lease, at the earliest
+// keyState is one state that a key may be in.
+type keyState struct {
+	phase     phase
+	attempt   string // of the latest grant
+	takeover  string
+	number    uint32
+	fence     int64 // of the latest grant; 0 if no response has shown it
+	floor     int64 // no later grant's fence is at or below it
+	body      string
+	expiredAt int64 // the earliest time at which the clock can have passed the lease
 }
 
-// name is the state in the contract's words.
-func (s state) name(consumer string) string {
+// name returns the state's name in the API.
+func (s keyState) name(consumer string) string {
 	switch s.phase {
 	case held:
 		return "IN_PROGRESS"
-	case lapsed:
-		if consumer == hold {
+	case leaseExpired:
+		if consumer == holdConsumer {
 			return "IN_DOUBT"
 		}
 		return "IN_PROGRESS"
@@ -47,13 +47,13 @@ func (s state) name(consumer string) string {
 	return "ABSENT"
 }
 
-// truths are all states that a key may be in.
-type truths []state
+// possibleStates are all the states that a key may be in.
+type possibleStates []keyState
 
-// after is what may be true once o was sent and r was, or was not, answered.
-// None: the answer breaks the contract.
-func (ts truths) after(o op, r reply) truths {
-	var next truths
+// after returns the possible states once o got the reply r, which may be unknown. An empty
+// result means that the reply breaks the contract.
+func (ts possibleStates) after(o op, r reply) possibleStates {
+	var next possibleStates
 	for _, s := range ts {
 		for _, n := range s.step(o, r) {
 			if !slices.Contains(next, n) {
@@ -64,19 +64,19 @@ func (ts truths) after(o op, r reply) truths {
 	return next
 }
 
-// effect is one thing that an operation may do.
+// effect is one possible outcome of an operation.
 type effect struct {
-	next state
-	says reply
+	next     keyState
+	response reply
 }
 
-func (s state) step(o op, r reply) []state {
+func (s keyState) step(o op, r reply) []keyState {
 	if r.verdict == notApplied {
-		return []state{s}
+		return []keyState{s}
 	}
-	var next []state
+	var next []keyState
 	for _, e := range s.effects(o, r.fence) {
-		if r.verdict == unknown || e.says == r {
+		if r.verdict == unknown || e.response == r {
 			next = append(next, e.next)
 		}
 	}
@@ -86,68 +86,68 @@ func (s state) step(o op, r reply) []state {
 	return next
 }
 
-// effects of o; told is the fence that its answer names, if any.
-func (s state) effects(o op, told int64) []effect {
+// effects returns the outcomes of o. replyFence is the fencing token in its reply, or 0.
+func (s keyState) effects(o op, replyFence int64) []effect {
 	switch o.kind {
 	case claimCall, recordCall:
-		return s.claim(o, told)
+		return s.claim(o, replyFence)
 	case completeCall, extendCall, releaseCall:
 		return s.transition(o)
 	case lookupCall:
-		return s.lookup(o, told)
-	case lapse:
+		return s.lookup(o, replyFence)
+	case leaseExpiry:
 		if s.phase == held {
-			s.phase, s.lapsedAt = lapsed, o.called
+			s.phase, s.expiredAt = leaseExpired, o.called
 		}
 		return []effect{{next: s}}
 	}
 	return nil
 }
 
-func (s state) claim(o op, told int64) []effect {
+func (s keyState) claim(o op, replyFence int64) []effect {
 	own := s.phase != absent && s.attempt == o.attempt
 	switch {
-	case s.phase == completed && own && o.kind == recordCall && s.body == short(o.body):
-		return s.grant(o, told)
+	case s.phase == completed && own && o.kind == recordCall && s.body == abbreviate(o.body):
+		return s.grant(o, replyFence)
 	case s.phase == completed:
 		return []effect{{s, reply{verdict: "DUPLICATE", own: own, body: s.body}}}
 	case s.phase == released && own:
 		return []effect{{s, reply{verdict: "ATTEMPT_ENDED"}}}
 	case s.phase == held && !own:
 		return []effect{{s, reply{verdict: "IN_PROGRESS"}}}
-	case s.phase == lapsed && o.consumer == hold && own && o.kind == recordCall && o.called < s.lapsedAt:
-		// Decided before the lease lapsed and stored after it, as an owner's late
-		// completion is; or decided after it.
-		return append(s.grant(o, told), effect{s, reply{verdict: "IN_DOUBT"}})
-	case s.phase == lapsed && o.consumer == hold:
+	case s.phase == leaseExpired && o.consumer == holdConsumer && own && o.kind == recordCall && o.called < s.expiredAt:
+		// The server may have decided before the lease expired and stored the result after it,
+		// as with a holder's late completion. Or it may have decided after the expiry.
+		return append(s.grant(o, replyFence), effect{s, reply{verdict: "IN_DOUBT"}})
+	case s.phase == leaseExpired && o.consumer == holdConsumer:
 		return []effect{{s, reply{verdict: "IN_DOUBT"}}}
 	case own: // live, or to be renewed
 		s.phase = held
-		return s.grant(o, told)
+		return s.grant(o, replyFence)
 	}
-	cause := map[phase]string{absent: "UNSPECIFIED", lapsed: "LEASE_LAPSED", released: "RELEASED"}[s.phase]
-	next := state{phase: held, attempt: o.attempt, takeover: cause, number: s.number + 1, floor: s.floor}
-	return next.grant(o, told)
+	cause := map[phase]string{absent: "UNSPECIFIED", leaseExpired: "LEASE_LAPSED", released: "RELEASED"}[s.phase]
+	next := keyState{phase: held, attempt: o.attempt, takeover: cause, number: s.number + 1, floor: s.floor}
+	return next.grant(o, replyFence)
 }
 
-// grant answers with the grant that s is.
-func (s state) grant(o op, told int64) []effect {
-	if told != 0 {
+// grant responds with the grant that s holds.
+func (s keyState) grant(o op, replyFence int64) []effect {
+	if replyFence != 0 {
 		var ok bool
-		if s, ok = s.withFence(told); !ok {
+		if s, ok = s.withFence(replyFence); !ok {
 			return nil
 		}
 	}
 	if o.kind == recordCall {
-		s.phase, s.body = completed, short(o.body)
+		s.phase, s.body = completed, abbreviate(o.body)
 	}
 	return []effect{{s, reply{
 		verdict: "GRANTED", attempt: s.attempt, takeover: s.takeover, number: s.number, fence: s.fence, recorded: o.kind == recordCall,
 	}}}
 }
 
-// withFence is s once its fence is known to be f; false when it cannot be.
-func (s state) withFence(f int64) (state, bool) {
+// withFence returns s with the fencing token f, or false if that is impossible.
+func (s keyState) withFence(f int64) (keyState, bool) {
 	if s.fence != 0 {
 		return s, s.fence == f
 	}
@@ -158,43 +158,43 @@ func (s state) withFence(f int64) (state, bool) {
 	return s, true
 }
 
-// transition takes the sender for the owner, for a stranger, or, where the
-// fence was never told, for either.
-func (s state) transition(o op) []effect {
+// transition applies a completion, extension or release. If the grant's fencing token is
+// still unknown, the sender may or may not be its holder, so both outcomes are possible.
+func (s keyState) transition(o op) []effect {
 	var all []effect
 	if s.phase != absent && s.attempt == o.attempt {
 		if mine, ok := s.withFence(o.fence); ok {
-			all = append(all, mine.byOwner(o))
+			all = append(all, mine.byHolder(o))
 		}
 	}
 	if len(all) == 0 || s.fence == 0 {
-		all = append(all, s.answer(o, "STALE"))
+		all = append(all, s.respond(o, "STALE"))
 	}
 	return all
 }
 
-func (s state) answer(o op, verdict string) effect {
+func (s keyState) respond(o op, verdict string) effect {
 	return effect{s, reply{verdict: verdict, state: s.name(o.consumer)}}
 }
 
-func (s state) byOwner(o op) effect {
+func (s keyState) byHolder(o op) effect {
 	switch {
-	case o.kind == completeCall && s.phase == completed && s.body != short(o.body):
-		return s.answer(o, "RESULT_CONFLICT")
+	case o.kind == completeCall && s.phase == completed && s.body != abbreviate(o.body):
+		return s.respond(o, "RESULT_CONFLICT")
 	case o.kind == completeCall:
-		s.phase, s.body = completed, short(o.body)
+		s.phase, s.body = completed, abbreviate(o.body)
 	case o.kind == extendCall && s.phase != held, o.kind == releaseCall && s.phase == completed:
-		return s.answer(o, "STALE")
+		return s.respond(o, "STALE")
 	case o.kind == releaseCall:
 		s.phase = released
 	}
-	return s.answer(o, "OK")
+	return s.respond(o, "OK")
 }
 
-func (s state) lookup(o op, told int64) []effect {
-	if s.phase != absent && told != 0 {
+func (s keyState) lookup(o op, replyFence int64) []effect {
+	if s.phase != absent && replyFence != 0 {
 		var ok bool
-		if s, ok = s.withFence(told); !ok {
+		if s, ok = s.withFence(replyFence); !ok {
 			return nil
 		}
 	}

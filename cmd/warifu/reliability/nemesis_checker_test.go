@@ -9,8 +9,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// violationClass names a broken promise. The class of a repeat is its likely cause. It is chosen after
-// the repeat has been judged, and so excuses nothing.
+// violationClass names a broken guarantee. For a repeated effect, the class is its likely cause. The
+// checker chooses it after it has found the violation, so the class excuses nothing.
 type violationClass string
 
 const (
@@ -36,7 +36,7 @@ const revocationDelay = 5 * time.Second
 // check adds the violations that the recorded history shows.
 func (l *faultLedger) check() {
 	for _, e := range l.events {
-		slices.SortFunc(e.runs, func(a, b grantedRun) int { return a.began.Compare(b.began) })
+		slices.SortFunc(e.runs, func(a, b grantedRun) int { return a.started.Compare(b.started) })
 		slices.SortFunc(e.answers, func(a, b finalAnswer) int { return a.received.Compare(b.received) })
 		if l.checkRuns(e) {
 			l.checkResults(e)
@@ -70,7 +70,7 @@ func (l *faultLedger) checkRuns(e *eventHistory) bool {
 				return false
 			}
 			// Claims that overlap may be granted in either order.
-			ordered := later.sent.After(earlier.began)
+			ordered := later.sent.After(earlier.started)
 			if later.grant.Fence == earlier.grant.Fence || ordered && later.grant.Fence < earlier.grant.Fence {
 				l.violate(fenceOrder, "%s: %s, then %s", e.id, l.describe(earlier), l.describe(later))
 				return false
@@ -87,14 +87,14 @@ func (l *faultLedger) whyForbidden(e *eventHistory, earlier, later *grantedRun) 
 	}
 	done := e.firstCompletion()
 	switch {
-	case done != nil && later.began.After(done.received) && !l.mayBeLostGrant(later, done):
+	case done != nil && later.started.After(done.received) && !l.mayBeLostGrant(later, done):
 		return "was granted after its completion was acknowledged at " + l.clock(done.received)
-	case later.began.Before(earlier.grant.LeaseUntil):
+	case later.started.Before(earlier.grant.LeaseUntil):
 		return "was granted during a lease"
-	case l.lossBetween(earlier.began, later.sent) != nil:
+	case l.lossBetween(earlier.started, later.sent) != nil:
 		// The first grant or its completion may be lost, so the mark covers the event even if the lease has expired.
 		return "was granted across a lossy failover"
-	case !l.cutOff(earlier.server, period{earlier.began, later.began}):
+	case !l.cutOff(earlier.server, period{earlier.started, later.started}):
 		// Workers never die and always complete, so only an outage lets a lease expire unreported.
 		return "was taken from a holder that could reach the database"
 	}
@@ -132,7 +132,7 @@ func (l *faultLedger) cutOff(server int, p period) bool {
 }
 
 func (l *faultLedger) classify(e *eventHistory, earlier, later *grantedRun) violationClass {
-	between := period{earlier.began, later.began}
+	between := period{earlier.started, later.started}
 	loss := l.lossBetween(between.from, between.until)
 	foundNoRecord := later.grant.Takeover == warifu.NoTakeover
 	switch {
@@ -158,7 +158,7 @@ func (l *faultLedger) hasRecordUnderAlias(e *eventHistory) bool {
 	for i := 1; i < len(e.runs); i++ {
 		previous, r := &e.runs[i-1], &e.runs[i]
 		usedAlias := previous.name != firstName || r.name != firstName
-		if usedAlias && r.grant.Takeover == warifu.NoTakeover && l.lossBetween(previous.began, r.began) == nil {
+		if usedAlias && r.grant.Takeover == warifu.NoTakeover && l.lossBetween(previous.started, r.started) == nil {
 			return true
 		}
 	}
@@ -167,7 +167,7 @@ func (l *faultLedger) hasRecordUnderAlias(e *eventHistory) bool {
 
 func (l *faultLedger) describe(r *grantedRun) string {
 	return fmt.Sprintf("{server %d, %s, sent %s, wait %v, began %s, attempt %d, takeover %v, fence %d, effect %t, large %t}",
-		r.server, r.name, l.clock(r.sent), r.wait, l.clock(r.began), r.grant.Attempt, r.grant.Takeover, r.grant.Fence, r.effect, r.large)
+		r.server, r.name, l.clock(r.sent), r.wait, l.clock(r.started), r.grant.Attempt, r.grant.Takeover, r.grant.Fence, r.effect, r.large)
 }
 
 // checkResults requires every answer to give the result of a run, and all to give the same one.

@@ -16,9 +16,9 @@ import (
 
 const noServer = -1
 
-// nemesis carries out schedules on a replicated site, and records its faults in the ledger.
+// nemesis injects scheduled faults into a replicated installation, and records them in the ledger.
 type nemesis struct {
-	*replicatedSite
+	*replicatedInstallation
 	rng       *rand.Rand
 	ledger    *faultLedger
 	load      *workload
@@ -26,7 +26,7 @@ type nemesis struct {
 	operators []*operator // one for each server
 	// sentinel is a completed event, by which a server shows that it knows an alias.
 	sentinel op
-	names    int // that the consumer has been offered
+	names    int // the number of new consumer names so far, one per round
 	round    roundState
 }
 
@@ -49,8 +49,8 @@ type roundState struct {
 	revoked *probedKey
 }
 
-// play runs one round, and returns when the site is ready for another.
-func (n *nemesis) play(s schedule) {
+// runRound injects one schedule's faults, and returns when the servers have recovered.
+func (n *nemesis) runRound(s schedule) {
 	n.names++
 	n.round = roundState{paused: noServer, name: fmt.Sprint("orders-", n.names)}
 	var last time.Duration
@@ -80,8 +80,8 @@ func (n *nemesis) perform(a action) {
 	case lossyFailover:
 		n.failOverLossily()
 	case acceptLoss:
-		n.ledger.accepted(n.operator().mark().GetAt().AsTime().Add(acceptSkew))
-		n.operator().accept()
+		n.ledger.accepted(n.operator().restoreMark().GetAt().AsTime().Add(acceptSkew))
+		n.operator().acceptMark()
 	case syncFailover:
 		noError(n.t, n.primary.RequireStandby(n.t.Context()))
 		noError(n.t, n.standby.CatchUp(n.t.Context(), n.primary))
@@ -189,7 +189,7 @@ func (n *nemesis) failOverLossily() {
 	if n.round.lock == tableLock {
 		n.endLock() // the witness has to write
 	}
-	n.operator().within("a witness", n.prepareWitness)
+	n.operator().eventually("a witness", n.prepareWitness)
 	if n.round.paused != noServer {
 		n.round.lostRevision = n.revision()
 	}
@@ -210,16 +210,16 @@ func (n *nemesis) prepareWitness(ctx context.Context) error {
 			return errors.Join(errors.New("it has not loaded the alias"), err)
 		}
 	}
-	_, err := n.clients[server].claim(firstName)
+	_, err := n.clients[server].claimNew(firstName)
 	return err
 }
 
 func (n *nemesis) replacePrimary(stop func() error) {
-	began := time.Now()
+	start := time.Now()
 	noError(n.t, stop())
 	n.endLock()
 	n.promote()
-	n.round.failover = &failover{period: since(began), lagSince: n.round.lagSince}
+	n.round.failover = &failover{period: since(start), lagSince: n.round.lagSince}
 	n.ledger.failedOver(n.round.failover)
 	n.load.redeliverAll()
 }
@@ -227,8 +227,8 @@ func (n *nemesis) replacePrimary(stop func() error) {
 // awaitRecovery waits until every server grants new events.
 func (n *nemesis) awaitRecovery() {
 	for i, client := range n.clients {
-		n.operators[i].within(fmt.Sprint("no-recovery: server ", i, " to grant"), func(context.Context) error {
-			_, err := client.claim(firstName)
+		n.operators[i].eventually(fmt.Sprint("no-recovery: server ", i, " to grant"), func(context.Context) error {
+			_, err := client.claimNew(firstName)
 			return err
 		})
 	}
@@ -236,7 +236,7 @@ func (n *nemesis) awaitRecovery() {
 
 // checkNoLossReported runs once all servers have granted, and so have checked the new primary.
 func (n *nemesis) checkNoLossReported(f *failover) {
-	if mark := n.operator().mark(); mark.GetMarkedAt().AsTime().After(f.from) {
+	if mark := n.operator().restoreMark(); mark.GetMarkedAt().AsTime().After(f.from) {
 		n.ledger.violate(falseLoss, "a lossless failover set the mark {%v}", mark)
 	}
 	for _, finding := range n.operator().lossFindings() {

@@ -24,12 +24,13 @@ func (h plantedHistory) span(from, until int) period { return period{h.at(from),
 // effect adds a run on server 0. The result is valid until the next call.
 func (h plantedHistory) effect(second int, takeover warifu.Takeover) *grantedRun {
 	h.ran(h.event, grantedRun{
-		request: request{name: firstName, sent: h.at(second)}, began: h.at(second), effect: true,
+		request: request{name: firstName, sent: h.at(second)}, started: h.at(second), effect: true,
 		grant: warifu.Grant{Fence: int64(second), Takeover: takeover, LeaseUntil: h.at(second).Add(workerLease)},
 	})
 	return &h.event.runs[len(h.event.runs)-1]
 }
 
+// answer adds a final response. An empty result means TOO_OLD.
 func (h plantedHistory) answer(second int, result string) {
 	h.answered(h.event, finalAnswer{request: request{sent: h.at(second)}, received: h.at(second), result: result, tooOld: result == ""})
 }
@@ -48,7 +49,10 @@ func (h plantedHistory) probe(second int, accepted bool) {
 	h.probed(keyProbe{revoked: h.at(0), sent: h.at(second), accepted: accepted})
 }
 
-func TestNemesisCheckerJudgesPlantedHistories(t *testing.T) {
+// The nemesis test records faults and responses in a ledger, and a checker then classifies the
+// violations. Each row plants a history, and names the one class that the checker must report.
+// A lease lasts 3 s, and a server may accept a revoked key for 5 s after it can reach the database.
+func TestNemesisCheckerClassifiesPlantedHistories(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		plant func(h plantedHistory)

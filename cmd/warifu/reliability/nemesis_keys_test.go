@@ -22,13 +22,13 @@ const (
 // probedKey is an API key that only the prober uses.
 type probedKey struct {
 	id      string
-	clients []*team // one for each server
+	clients []*tenantClient // one for each server
 	revoked time.Time
 }
 
 // use makes a call that needs no database.
 func (k *probedKey) use(ctx context.Context, server int) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	_, err := k.clients[server].GetPolicy(ctx, &warifuv1.GetPolicyRequest{Consumer: firstName})
 	return err
@@ -44,10 +44,10 @@ type keyProber struct {
 	revoked []*probedKey
 }
 
-func newKeyProber(r *replicatedSite, l *faultLedger, keys int) *keyProber {
+func newKeyProber(r *replicatedInstallation, l *faultLedger, keys int) *keyProber {
 	p := &keyProber{ledger: l, valid: &probedKey{clients: r.clients}}
 	for range keys {
-		key := r.key("create", "--tenant", "acme", "--scope", "claim")
+		key := r.issueKey("create", "--tenant", "acme", "--scope", "claim")
 		p.unused = append(p.unused, &probedKey{id: key.Key.ID, clients: r.clientsWith(key)})
 	}
 	return p
@@ -70,11 +70,11 @@ func (p *keyProber) watch(key *probedKey) {
 // run probes one server until ctx ends.
 func (p *keyProber) run(ctx context.Context, server int) {
 	for ctx.Err() == nil {
-		began := time.Now()
+		start := time.Now()
 		_ = backoff.Sleep(ctx, probeInterval) // the loop's condition checks ctx
 		_ = p.valid.use(ctx, server)          // any answer shows that the server runs
-		if time.Since(began) > stallMin {
-			p.ledger.unreachable(server, since(began))
+		if time.Since(start) > stallMin {
+			p.ledger.unreachable(server, since(start))
 		}
 		p.probeRevoked(ctx, server)
 	}

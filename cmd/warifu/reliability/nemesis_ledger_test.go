@@ -45,10 +45,10 @@ type request struct {
 // grantedRun is a grant that a worker acted on.
 type grantedRun struct {
 	request
-	grant  warifu.Grant
-	began  time.Time
-	effect bool // otherwise the worker releases the grant
-	large  bool // the result is over the consumer's limit
+	grant   warifu.Grant
+	started time.Time
+	effect  bool // otherwise the worker releases the grant
+	large   bool // the result is over the consumer's limit
 }
 
 // finalAnswer is an answer after which a broker would not deliver the event again.
@@ -87,7 +87,7 @@ type keyProbe struct {
 // faultLedger records the faults and what clients saw, independently of the database. Its methods are
 // safe for concurrent use. The checker reads its fields after all writers have stopped.
 type faultLedger struct {
-	began time.Time
+	start time.Time
 
 	mu         sync.Mutex
 	failovers  []*failover
@@ -101,12 +101,12 @@ type faultLedger struct {
 }
 
 func newFaultLedger() *faultLedger {
-	return &faultLedger{began: time.Now(), violations: map[violationClass][]string{}}
+	return &faultLedger{start: time.Now(), violations: map[violationClass][]string{}}
 }
 
 // clock formats a time as the seconds since the start of the run.
 func (l *faultLedger) clock(at time.Time) string {
-	return fmt.Sprintf("%.2fs", at.Sub(l.began).Seconds())
+	return fmt.Sprintf("%.2fs", at.Sub(l.start).Seconds())
 }
 
 func (l *faultLedger) update(change func()) {

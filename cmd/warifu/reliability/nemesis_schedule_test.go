@@ -54,7 +54,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 	var s schedule
 	// add appends an action between least and most seconds after from, and returns its time.
 	add := func(a action, from time.Duration, least, most float64) time.Duration {
-		at := from + seconds(rng, least, most)
+		at := from + randomSeconds(rng, least, most)
 		s = append(s, step{at, a})
 		return at
 	}
@@ -86,7 +86,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 		unlocked = add(endLock, locked, 3.5, 5)
 	}
 	if rng.Float64() < 0.6 {
-		renamed := seconds(rng, 1.5, 6)
+		renamed := randomSeconds(rng, 1.5, 6)
 		if locked <= renamed && renamed <= unlocked {
 			renamed = unlocked // a rename reads the claims table, and would only time out
 		}
@@ -103,7 +103,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 	return s
 }
 
-// seconds draws a duration between least and most seconds.
-func seconds(rng *rand.Rand, least, most float64) time.Duration {
+// randomSeconds draws a duration between least and most seconds.
+func randomSeconds(rng *rand.Rand, least, most float64) time.Duration {
 	return time.Duration((least + rng.Float64()*(most-least)) * float64(time.Second))
 }

@@ -16,22 +16,25 @@ import (
 )
 
 const (
-	// quickNemesisSeed draws the schedules of the quick form.
+	// quickNemesisSeed draws the schedules, except in a soak run.
 	quickNemesisSeed = 5928
 	// drainTime allows for the minute that a blocked holder gets, and for the last deliveries.
-	drainTime = 2 * patience
+	drainTime = 2 * waitTimeout
 	// examplesMax bounds the violations of one class that are printed.
 	examplesMax = 3
 	warningsMax = 40
 )
 
+// Two servers share a replicated PostgreSQL under load. The nemesis injects random failovers,
+// server pauses, locks, renames and key revocations. The ledger's checker then looks for repeated
+// effects, wrong results, decreasing fencing tokens and accepted revoked keys.
 // The seed fixes the schedules and the servers' settings. It cannot fix process timing.
 func TestInvariantsHoldUnderRandomFailoversPausesAndLocks(t *testing.T) {
 	t.Parallel()
 	rng := nemesisRandom(t)
-	rounds := repeats(4, 12) // each may add an alias, and a consumer can have 16
+	rounds := quickOrSoak(4, 12) // each may add an alias, and a consumer can have 16
 	n := newNemesis(t, rng, rounds)
-	schedules := drawSchedules(fork(rng), rounds)
+	schedules := drawSchedules(forkRandom(rng), rounds)
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var probers sync.WaitGroup
@@ -49,19 +52,19 @@ func TestInvariantsHoldUnderRandomFailoversPausesAndLocks(t *testing.T) {
 	for server := range n.servers {
 		probers.Go(func() { n.keys.run(ctx, server) })
 	}
-	n.load.start(ctx, fork(rng))
+	n.load.start(ctx, forkRandom(rng))
 	for i, s := range schedules {
 		t.Logf("round %d", i+1)
-		n.play(s)
+		n.runRound(s)
 	}
 	deadline := time.AfterFunc(drainTime, cancel)
 	defer deadline.Stop()
-	n.load.drain(ctx, fork(rng))
+	n.load.drain(ctx, forkRandom(rng))
 }
 
 func nemesisRandom(t *testing.T) *rand.Rand {
 	t.Helper()
-	if os.Getenv(soak) != "" || os.Getenv(testseed.Variable) != "" {
+	if os.Getenv(soakEnv) != "" || os.Getenv(testseed.Variable) != "" {
 		return newRandom(t)
 	}
 	t.Logf("%s=%d", testseed.Variable, quickNemesisSeed)
@@ -70,22 +73,22 @@ func nemesisRandom(t *testing.T) *rand.Rand {
 
 func newNemesis(t *testing.T, rng *rand.Rand, rounds int) *nemesis {
 	t.Helper()
-	r := newReplicatedSite(t, false, "mark", func(h *host) {
+	r := newReplicatedInstallation(t, false, "mark", func(h *host) {
 		if rng.IntN(4) == 0 {
 			h.set("filter", `"off"`)
 		}
 	})
 	r.change("consumers", "put", firstName, "--tenant", "acme", "--result-bytes-max", strconv.Itoa(resultLimit))
 	// A server that accepts this key has loaded the consumer too.
-	r.clients = r.clientsWith(r.key("create", "--tenant", "acme", "--scope", "claim,read"))
-	n := &nemesis{replicatedSite: r, rng: fork(rng), ledger: newFaultLedger()}
+	r.clients = r.clientsWith(r.issueKey("create", "--tenant", "acme", "--scope", "claim,read"))
+	n := &nemesis{replicatedInstallation: r, rng: forkRandom(rng), ledger: newFaultLedger()}
 	for _, server := range r.servers {
 		n.operators = append(n.operators, r.operatorAt(server))
 	}
 	n.keys = newKeyProber(r, n.ledger, rounds)
 	n.load = newWorkload(r, n.ledger)
 	var err error
-	n.sentinel, err = r.clients[0].claim(firstName)
+	n.sentinel, err = r.clients[0].claimNew(firstName)
 	noError(t, err)
 	noError(t, r.clients[0].complete(n.sentinel))
 	return n
@@ -103,7 +106,7 @@ func (l *faultLedger) report(t *testing.T) {
 	}
 	t.Logf("%d events, %d completed, %d grants, %d probes of revoked keys", len(l.events), completed, runs, len(l.probes))
 	if completed < len(l.events)/10 {
-		t.Error("too few events completed")
+		t.Errorf("%d of %d events completed, want at least a tenth", completed, len(l.events))
 	}
 	for _, class := range slices.Sorted(maps.Keys(l.violations)) {
 		all := l.violations[class]
@@ -113,7 +116,7 @@ func (l *faultLedger) report(t *testing.T) {
 
 // logServerWarnings prints what the end of a server's log omits, which is full of refused probes.
 func (n *nemesis) logServerWarnings() {
-	n.t.Logf("the run began at %s", n.ledger.began.UTC().Format(time.RFC3339Nano))
+	n.t.Logf("the run began at %s", n.ledger.start.UTC().Format(time.RFC3339Nano))
 	for i, server := range n.servers {
 		warnings := slices.DeleteFunc(strings.Split(server.Output(), "\n"), func(line string) bool {
 			return strings.Contains(line, `"level":"INFO"`) || strings.Contains(line, `"msg":"call failed"`)

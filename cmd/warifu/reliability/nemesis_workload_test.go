@@ -44,7 +44,7 @@ type workload struct {
 	redeliver chan struct{} // closed to end all pauses between deliveries
 }
 
-func newWorkload(r *replicatedSite, l *faultLedger) *workload {
+func newWorkload(r *replicatedInstallation, l *faultLedger) *workload {
 	w := &workload{ledger: l, names: []string{firstName}, draining: make(chan struct{}), redeliver: make(chan struct{})}
 	for i, server := range r.servers {
 		var clients []*warifu.Client
@@ -95,7 +95,7 @@ func (w *workload) start(ctx context.Context, rng *rand.Rand) {
 		for !w.isDraining() && backoff.Sleep(ctx, eventInterval) == nil {
 			e := w.ledger.newEvent()
 			for server := range w.clients {
-				rng := fork(rng)
+				rng := forkRandom(rng)
 				w.workers.Go(func() { w.deliverRepeatedly(ctx, rng, e, server) })
 			}
 		}
@@ -126,7 +126,7 @@ func (w *workload) drain(ctx context.Context, rng *rand.Rand) {
 			break // the unfinished events have been reported
 		}
 		for _, e := range events {
-			rng := fork(rng)
+			rng := forkRandom(rng)
 			w.workers.Go(func() { w.deliverUntilFinal(ctx, rng, e, rng.IntN(len(w.clients))) })
 		}
 		w.workers.Wait()
@@ -134,16 +134,16 @@ func (w *workload) drain(ctx context.Context, rng *rand.Rand) {
 }
 
 func (w *workload) deliverRepeatedly(ctx context.Context, rng *rand.Rand, e *eventHistory, server int) {
-	w.awaitRedelivery(ctx, seconds(rng, 0, 0.2))
+	w.awaitRedelivery(ctx, randomSeconds(rng, 0, 0.2))
 	for w.deliverUntilFinal(ctx, rng, e, server) && w.wantsRepeats(e) {
-		w.awaitRedelivery(ctx, seconds(rng, 2, 4))
+		w.awaitRedelivery(ctx, randomSeconds(rng, 2, 4))
 	}
 }
 
 // deliverUntilFinal returns false if ctx ends first.
 func (w *workload) deliverUntilFinal(ctx context.Context, rng *rand.Rand, e *eventHistory, server int) bool {
 	for {
-		began := time.Now()
+		start := time.Now()
 		err := w.deliver(ctx, rng, e, server)
 		if err == nil {
 			return true
@@ -153,9 +153,9 @@ func (w *workload) deliverUntilFinal(ctx context.Context, rng *rand.Rand, e *eve
 			return false
 		}
 		if !isTransient(err) {
-			w.ledger.failed(failedDelivery{since(began), e.id, server, err})
+			w.ledger.failed(failedDelivery{since(start), e.id, server, err})
 		}
-		w.awaitRedelivery(ctx, seconds(rng, 0.2, 0.8))
+		w.awaitRedelivery(ctx, randomSeconds(rng, 0.2, 0.8))
 	}
 }
 
@@ -204,13 +204,13 @@ func (r *grantedRun) result() string {
 
 // apply runs the effect. Its handler completes even after a lost lease, because the effect has happened.
 func (w *workload) apply(ctx context.Context, rng *rand.Rand, client *warifu.Client, e *eventHistory, req request) (warifu.Stored, error) {
-	lease, work := workerLease, seconds(rng, 0, 1.2) // the slowest handlers renew their leases
+	lease, work := workerLease, randomSeconds(rng, 0, 1.2) // the slowest handlers renew their leases
 	if rng.IntN(2) == 0 {
-		lease, work = longLease, seconds(rng, 0.5, 2.5)
+		lease, work = longLease, randomSeconds(rng, 0.5, 2.5)
 	}
 	large := lease == workerLease && rng.IntN(4) > 0
 	result, err := client.Do(ctx, e.as(req.name), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
-		run := grantedRun{request: req, grant: g, began: time.Now(), effect: true, large: large}
+		run := grantedRun{request: req, grant: g, started: time.Now(), effect: true, large: large}
 		w.ledger.ran(e, run)
 		time.Sleep(work)
 		if large {
@@ -236,11 +236,11 @@ func (w *workload) claimAndRelease(ctx context.Context, rng *rand.Rand, client *
 	}
 	// As in Do, a grant that arrives after the end of its lease is not acted on.
 	if now := time.Now(); now.Before(claim.Grant.LeaseUntil) {
-		w.ledger.ran(e, grantedRun{request: req, grant: claim.Grant, began: now})
+		w.ledger.ran(e, grantedRun{request: req, grant: claim.Grant, started: now})
 	}
-	delays := fork(rng)
+	delays := forkRandom(rng)
 	w.workers.Go(func() {
-		for backoff.Sleep(ctx, seconds(delays, 0.5, 2)) == nil && w.wantsRepeats(e) {
+		for backoff.Sleep(ctx, randomSeconds(delays, 0.5, 2)) == nil && w.wantsRepeats(e) {
 			_ = client.Release(ctx, claim.Grant) // the checker judges the grants that follow
 		}
 	})

@@ -18,9 +18,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// TestRollingUpgradeAndOperationsBehindHAProxy keeps workers busy through a rolling upgrade, a
-// password rotation, a scale-out and a frozen server. Every event must take effect exactly once.
-func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
+// Workers stay busy through a rolling upgrade, a password rotation, a scale-out and a frozen
+// server. Every event must take effect exactly once.
+func TestRollingUpgradeAndOperationsBehindHAProxyRunEachEventOnce(t *testing.T) {
 	t.Parallel()
 	old := mustBuild(t, latestRelease)
 	db := newEmptyDatabase(t)
@@ -31,7 +31,7 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 	key := newCredential()
 	servers, addresses := make([]*balancedServer, 3), make([]string, 3)
 	for i := range servers {
-		s := &balancedServer{host: hostOn(t, key, db.url)}
+		s := &balancedServer{host: newHostWithStore(t, key, db.url)}
 		servers[i], addresses[i] = s, freeAddress(t)
 		for name, value := range map[string]string{
 			"listen": addresses[i], "metrics_listen": "127.0.0.1:0", "store": `""`, "store_file": storeFile, "drain_delay": "2s",
@@ -47,10 +47,10 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 	defer ledger.stop()
 	ledger.awaitTraffic("the start", initial...)
 
-	db.migrate(program)
+	db.migrate(currentProgram)
 	for _, s := range initial {
 		s.process.mustStop()
-		s.run(program)
+		s.run(currentProgram)
 		ledger.awaitTraffic("an upgrade", initial...)
 	}
 
@@ -60,7 +60,7 @@ func TestRollingUpgradeAndOperationsBehindHAProxy(t *testing.T) {
 	initial[0].process.MustSignal(t, syscall.SIGHUP) // the other server must notice without a signal
 	ledger.awaitTraffic("the rotation", initial...)
 
-	added.run(program)
+	added.run(currentProgram)
 	ledger.awaitTraffic("the scale-out", servers...)
 
 	servers[0].process.MustSignal(t, syscall.SIGSTOP)
@@ -131,14 +131,14 @@ func startEffectLedger(t *testing.T, url, key string) *effectLedger {
 }
 
 func ledgerEvent(producer int, n int64) warifu.Event {
-	return warifu.Event{Consumer: []string{regrant, hold}[n%2], ID: fmt.Sprint(producer, "-", n)}
+	return warifu.Event{Consumer: []string{regrantConsumer, holdConsumer}[n%2], ID: fmt.Sprint(producer, "-", n)}
 }
 
 // deliver redelivers an event, as a broker would, until the client accepts it.
 func (l *effectLedger) deliver(client int, e warifu.Event) {
-	ctx, cancel := context.WithTimeout(l.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(l.t.Context(), 2*waitTimeout)
 	defer cancel()
-	for ; ; time.Sleep(10 * lookPause) {
+	for ; ; time.Sleep(10 * pollInterval) {
 		result, err := l.clients[client%len(l.clients)].Do(ctx, e, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 			if first, repeated := l.effects.LoadOrStore(e.ID, g.Fence); repeated {
 				l.t.Errorf("event %s ran with the tokens %d and %d", e.ID, first, g.Fence)

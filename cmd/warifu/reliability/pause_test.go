@@ -10,93 +10,91 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// paused is a worker that was stopped between its effect and its completion,
-// and another that met its lapsed lease meanwhile.
-type paused struct {
-	*crash
+// pausedCase has a worker that was stopped between its effect and its completion, and the
+// outcome of a second delivery after its lease expired. Each run takes 3 items from a stock of 100.
+type pausedCase struct {
+	*crashCase
 	first  *worker
 	second delivery
 }
 
-// sleepThrough stops a worker with SIGSTOP until its lease is over and another
-// worker has had its answer.
-func sleepThrough(t *testing.T, consumer string) *paused {
+// pausePastLease stops the first worker with SIGSTOP, and delivers the event to a second worker.
+func pausePastLease(t *testing.T, consumer string) *pausedCase {
 	t.Helper()
 	p := newHost(t).start()
-	c := &crash{t: t, row: crashRow{consumer: consumer}, process: p, client: p.sdk(nil), stock: newStock(t), event: "sleepy"}
-	asleep := c.orders(3, fatalLease, nowhere)
-	asleep.Pause = true
-	first := hire(t, asleep)
-	if g := first.await(wasGranted); g.Number != 1 {
-		t.Fatalf("first grant: %+v", g)
+	c := &crashCase{t: t, row: crashRow{consumer: consumer}, process: p, client: p.sdk(nil), stock: newStock(t), event: "sleepy"}
+	config := c.workerConfig(3, expiringLease, noCrash)
+	config.Pause = true
+	first := startWorker(t, config)
+	if g := first.await(reportGranted); g.Number != 1 {
+		t.Fatalf("first grant = %+v, want attempt 1", g)
 	}
-	first.await(isPaused)
+	first.await(reportPaused)
 	first.MustSignal(t, syscall.SIGSTOP)
-	return &paused{crash: c, first: first, second: hire(t, c.orders(3, calmLease, nowhere)).finish()}
+	return &pausedCase{crashCase: c, first: first, second: startWorker(t, c.workerConfig(3, lastingLease, noCrash)).finish()}
 }
 
-// wake lets the first worker go on; it returns how it ended.
-func (p *paused) wake() report {
+// resumeFirst continues the first worker, and returns its final report.
+func (p *pausedCase) resumeFirst() workerReport {
 	p.t.Helper()
 	p.first.MustSignal(p.t, syscall.SIGCONT)
 	if _, err := io.WriteString(p.first.stdin, "go on\n"); err != nil {
 		p.t.Fatal(err)
 	}
-	if r := p.first.await(isPaused); !strings.Contains(r.Cause, warifu.ErrLeaseLost.Error()) {
-		p.t.Errorf("the handler's context ended for another reason: %q", r.Cause)
+	if r := p.first.await(reportPaused); !strings.Contains(r.Cause, warifu.ErrLeaseLost.Error()) {
+		p.t.Errorf("cause of the handler's cancellation = %q, want ErrLeaseLost", r.Cause)
 	}
 	d := p.first.finish()
 	if d.done == nil {
-		p.t.Fatal("the first worker has not reported")
+		p.t.Fatal("the first worker exited without a final report")
 	}
 	return *d.done
 }
 
-// replays demands that a third delivery is told what a certain attempt did.
-func (p *paused) replays(attempt uint32, body string, effects int) {
+// requireReplay checks the stored result, its replay to a third delivery, and the number of effects.
+func (p *pausedCase) requireReplay(attempt uint32, body string, effects int) {
 	p.t.Helper()
 	if rec := p.lookup(); rec.State != warifu.StateCompleted || rec.Attempt != attempt || string(rec.Stored.Body) != body {
-		p.t.Errorf("stored is %+v, want attempt %d and %q", rec, attempt, body)
+		p.t.Errorf("record = %+v, want it completed by attempt %d with %q", rec, attempt, body)
 	}
-	third := hire(p.t, p.orders(3, calmLease, nowhere)).finish()
+	third := startWorker(p.t, p.workerConfig(3, lastingLease, noCrash)).finish()
 	if third.decision() != "DUPLICATE" || third.done.Body != body || !third.done.Accepted {
-		p.t.Errorf("third delivery: %+v", third.done)
+		p.t.Errorf("third delivery = %+v, want an accepted DUPLICATE with the stored result", third.done)
 	}
 	p.row.effects = effects
-	p.untouched()
+	p.checkStock()
 }
 
-// TestPausedWorkerRegrant: who was taken over is too late, and says so; the
-// completion of the one that took over stays. The lease could not prevent the
-// first effect: there are two.
-func TestPausedWorkerRegrant(t *testing.T) {
+// The second worker takes over, and its result stays. A lease cannot undo the first worker's
+// effect, so there are two.
+func TestPausedWorkerIsStaleAfterATakeoverUnderRegrant(t *testing.T) {
 	t.Parallel()
-	p := sleepThrough(t, regrant)
+	p := pausePastLease(t, regrantConsumer)
 	if g := p.second.granted; g == nil || g.Number != 2 || g.Takeover != "LEASE_LAPSED" || !p.second.done.Accepted {
-		t.Fatalf("the second worker: %+v", p.second)
+		t.Fatalf("second delivery = %+v, want an accepted takeover as attempt 2", p.second)
 	}
 	before := p.lookup()
-	if late := p.wake(); late.Decision != "STALE" || late.Accepted || !late.Applied {
-		t.Errorf("the late completion: %+v", late)
+	if late := p.resumeFirst(); late.Decision != "STALE" || late.Accepted || !late.Applied {
+		t.Errorf("late completion = %+v, want STALE: applied but not accepted", late)
 	}
 	if after := p.lookup(); !reflect.DeepEqual(before, after) {
 		t.Errorf("the late completion changed %+v to %+v", before, after)
 	}
-	p.replays(2, "took 3, left 94, attempt 2", 2)
+	p.requireReplay(2, "took 3, left 94, attempt 2", 2)
 }
 
-// TestPausedWorkerHold: nobody is let in, and the late completion settles it.
-func TestPausedWorkerHold(t *testing.T) {
+// HOLD allows no takeover, so the event is in doubt until the first worker completes.
+func TestPausedWorkersLateCompletionResolvesDoubtUnderHold(t *testing.T) {
 	t.Parallel()
-	p := sleepThrough(t, hold)
+	p := pausePastLease(t, holdConsumer)
 	if p.second.decision() != "IN_DOUBT" || p.second.done.Accepted {
-		t.Fatalf("the second worker: %+v", p.second.done)
+		t.Fatalf("second delivery = %+v, want IN_DOUBT and not accepted", p.second.done)
 	}
 	if rec := p.lookup(); rec.State != warifu.StateInDoubt {
-		t.Errorf("meanwhile: %+v", rec)
+		t.Errorf("record during the pause = %+v, want it in doubt", rec)
 	}
-	if late := p.wake(); late.Decision != "GRANTED" || !late.Accepted || !late.Applied {
-		t.Errorf("the late completion: %+v", late)
+	if late := p.resumeFirst(); late.Decision != "GRANTED" || !late.Accepted || !late.Applied {
+		t.Errorf("late completion = %+v, want it applied and accepted", late)
 	}
-	p.replays(1, "took 3, left 97, attempt 1", 1)
+	p.requireReplay(1, "took 3, left 97, attempt 1", 1)
 }

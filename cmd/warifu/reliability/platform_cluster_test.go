@@ -9,122 +9,123 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestChangesReachEveryServer: two servers share a database and a load. What is
-// changed through one of them takes effect on the other: a new key, a
-// policy, a rotation without one failed call, a revocation, a suspension.
-func TestChangesReachEveryServer(t *testing.T) {
+// Two servers share a database under load. Each change is made through the first: a new key, a
+// policy, a key rotation, a revocation and a suspension. No call may fail during the rotation,
+// and another tenant must be unaffected throughout.
+func TestAdminChangesReachEveryServer(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, newDatabase(t).url, 2)
-	servers := s.open()
+	s := newInstallation(t, newDatabase(t).url, 2)
+	servers := s.bootstrapAndStart()
 	s.change("tenants", "create", "acme")
 	s.change("tenants", "create", "globex")
-	first := s.key("create", "--tenant", "acme", "--scope", "claim,read")
-	key := keyOf(first.Secret)
-	here, there := servers[0].team(key), servers[1].team(key)
+	first := s.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
+	key := newKeyRef(first.Secret)
+	atFirst, atSecond := servers[0].clientWithKey(key), servers[1].clientWithKey(key)
 	poll.Eventually(t, "a new key works", func() bool {
-		_, err := there.claim("orders")
+		_, err := atSecond.claimNew("orders")
 		return err == nil
 	})
-	beside := servers[1].team(keyOf(s.key("create", "--tenant", "globex", "--scope", "claim").Secret))
-	poll.Eventually(t, "and one of another tenant", func() bool {
-		_, err := beside.claim("orders")
+	otherTenant := servers[1].clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "globex", "--scope", "claim").Secret))
+	poll.Eventually(t, "another tenant's key works", func() bool {
+		_, err := otherTenant.claimNew("orders")
 		return err == nil
 	})
-	neighbours, atWork := newCrew("orders", beside), newCrew("orders", here, there)
-	atWork.task(t)
-	changePolicy(t, s, here, there)
-	second := s.key("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
-	probe := servers[1].team(keyOf(second.Secret))
+	otherLoad, load := startLoad("orders", otherTenant), startLoad("orders", atFirst, atSecond)
+	load.awaitProgress(t)
+	checkPolicyChange(t, s, atFirst, atSecond)
+	second := s.issueKey("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
+	probe := servers[1].clientWithKey(newKeyRef(second.Secret))
 	poll.Eventually(t, "the key after a rotation works", func() bool {
-		_, err := probe.claim("orders")
+		_, err := probe.claimNew("orders")
 		return err == nil
 	})
-	atWork.task(t) // with the old one
+	load.awaitProgress(t) // the old key still works during the overlap
 	key.Store(&second.Secret)
-	atWork.task(t)
-	if err := atWork.end(); err != nil {
-		t.Errorf("of %d calls while the key changed one failed: %v", atWork.calls.Load(), err)
+	load.awaitProgress(t)
+	if err := load.stop(); err != nil {
+		t.Errorf("one of %d calls failed during the key rotation: %v", load.calls.Load(), err)
 	}
-	revoke(t, s, first, servers)
-	stopTenant(t, s, here, there)
-	neighbours.task(t)
-	if err := neighbours.end(); err != nil {
-		t.Errorf("the other tenant: %v", err)
+	checkRevocation(t, s, first, servers)
+	checkSuspensionEverywhere(t, s, atFirst, atSecond)
+	otherLoad.awaitProgress(t)
+	if err := otherLoad.stop(); err != nil {
+		t.Errorf("a call of the other tenant failed: %v", err)
 	}
 }
 
-// changePolicy declares a consumer, and then another policy of it.
-func changePolicy(t *testing.T, s *site, teams ...*team) {
+// checkPolicyChange declares a consumer and changes its policy. All servers must report each
+// policy with the same version.
+func checkPolicyChange(t *testing.T, s *installation, clients ...*tenantClient) {
 	t.Helper()
 	for _, lease := range []string{"40s", "20s"} {
 		s.change("consumers", "put", "orders", "--tenant", "acme", "--lease-default", lease)
-		version := map[string]bool{}
-		for _, m := range teams {
+		versions := map[string]bool{}
+		for _, m := range clients {
 			poll.Eventually(t, "a default lease of "+lease, func() bool {
 				p, err := m.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 				if err != nil {
 					t.Fatal(err)
 				}
-				is := p.GetDeclared() && p.GetPolicy().GetLeaseDefault().AsDuration().String() == lease
-				if is {
-					version[p.GetVersion()] = true
+				current := p.GetDeclared() && p.GetPolicy().GetLeaseDefault().AsDuration().String() == lease
+				if current {
+					versions[p.GetVersion()] = true
 				}
-				return is
+				return current
 			})
 		}
-		if len(version) != 1 {
-			t.Errorf("one policy has the versions %v", version)
+		if len(versions) != 1 {
+			t.Errorf("policy versions = %v, want the same on all servers", versions)
 		}
 	}
 }
 
-// revoke ends a key that is in use on all servers.
-func revoke(t *testing.T, s *site, old made, servers []*process) {
+// checkRevocation revokes a key that is in use on all servers.
+func checkRevocation(t *testing.T, s *installation, old createdKey, servers []*process) {
 	t.Helper()
-	var crews []*crew
+	var loads []*backgroundLoad
 	for _, p := range servers {
-		c := newCrew("orders", p.team(keyOf(old.Secret)))
-		c.task(t)
-		crews = append(crews, c)
+		c := startLoad("orders", p.clientWithKey(newKeyRef(old.Secret)))
+		c.awaitProgress(t)
+		loads = append(loads, c)
 	}
 	s.change("keys", "revoke", old.Key.ID, "--tenant", "acme")
-	for _, c := range crews {
-		poll.Eventually(t, "a revoked key stops", func() bool { return c.fault.Load() != nil })
-		if err := c.end(); connect.CodeOf(err) != connect.CodeUnauthenticated {
-			t.Errorf("a revoked key: %v", err)
+	for _, c := range loads {
+		poll.Eventually(t, "a revoked key stops", func() bool { return c.firstErr.Load() != nil })
+		if err := c.stop(); connect.CodeOf(err) != connect.CodeUnauthenticated {
+			t.Errorf("load with a revoked key: %v, want Unauthenticated", err)
 		}
 	}
-	for _, p := range servers { // and stays so
-		if _, err := p.team(keyOf(old.Secret)).claim("orders"); connect.CodeOf(err) != connect.CodeUnauthenticated {
-			t.Errorf("a revoked key: %v", err)
+	for _, p := range servers { // the key stays rejected
+		if _, err := p.clientWithKey(newKeyRef(old.Secret)).claimNew("orders"); connect.CodeOf(err) != connect.CodeUnauthenticated {
+			t.Errorf("claim with a revoked key: %v, want Unauthenticated", err)
 		}
 	}
 }
 
-// stopTenant suspends a tenant that works on all servers: then none grants
-// anything, and what was granted can be completed on any.
-func stopTenant(t *testing.T, s *site, teams ...*team) {
+// checkSuspensionEverywhere suspends a tenant. No server may then grant a claim, but each must
+// accept the completion of an earlier grant.
+func checkSuspensionEverywhere(t *testing.T, s *installation, clients ...*tenantClient) {
 	t.Helper()
-	var begun []op
-	for _, m := range teams {
-		o, err := m.claim("orders")
+	var granted []op
+	for _, m := range clients {
+		o, err := m.claimNew("orders")
 		if err != nil {
 			t.Fatal(err)
 		}
-		begun = append(begun, o)
+		granted = append(granted, o)
 	}
 	s.change("tenants", "suspend", "acme")
-	for i, m := range teams {
+	for i, m := range clients {
 		poll.Eventually(t, "a suspended tenant stops", func() bool {
-			_, err := m.claim("orders")
+			_, err := m.claimNew("orders")
 			reason := reasonOf(err)
 			if err != nil && reason != warifuv1.Reason_REASON_TENANT_SUSPENDED {
-				t.Fatalf("a suspended tenant: %v", err)
+				t.Fatalf("claim of a suspended tenant: %v, want TENANT_SUSPENDED", err)
 			}
 			return err != nil
 		})
-		if err := m.complete(begun[len(begun)-1-i]); err != nil { // granted by the other server
-			t.Errorf("what was granted before cannot be completed: %v", err)
+		if err := m.complete(granted[len(granted)-1-i]); err != nil { // granted by the other server
+			t.Errorf("completion of a grant from before the suspension failed: %v", err)
 		}
 	}
 }

@@ -12,140 +12,140 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestOperator is the first day of an installation, by its commands alone: from
-// nothing to two tenants at work, a key that changes under load, a tenant that is
-// suspended, and a log of all of it.
-func TestOperator(t *testing.T) {
+// Using only the CLI, an operator sets up two tenants, rotates a key under load and suspends a
+// tenant. No other call may fail, and the audit log must show every change.
+func TestOperatorSetsUpRotatesAndSuspendsWithTheCLI(t *testing.T) {
 	t.Parallel()
 	t.Run("Embedded", func(t *testing.T) {
 		t.Parallel()
-		firstDay(t, newSite(t, "", 1))
+		checkOperatorWorkflow(t, newInstallation(t, "", 1))
 	})
 	t.Run("PostgreSQL", func(t *testing.T) {
 		t.Parallel()
-		firstDay(t, newSite(t, newDatabase(t).url, 1))
+		checkOperatorWorkflow(t, newInstallation(t, newDatabase(t).url, 1))
 	})
 }
 
-func firstDay(t *testing.T, s *site) {
+func checkOperatorWorkflow(t *testing.T, s *installation) {
 	t.Helper()
-	server := s.open()[0]
+	server := s.bootstrapAndStart()[0]
 	s.change("tenants", "create", "acme")
 	s.change("tenants", "create", "globex")
 	s.change("consumers", "put", "orders.eu", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN", "--redelivery-window", "4h")
 	s.change("consumers", "put", "payments", "--tenant", "globex", "--on-unavailable", "FAIL_CLOSED", "--redelivery-window", "4h")
-	acmeKey := s.key("create", "--tenant", "acme", "--scope", "claim,read", "--consumer-prefix", "orders.")
-	acme := server.team(keyOf(acmeKey.Secret))
-	globex := server.team(keyOf(s.key("create", "--tenant", "globex", "--scope", "claim,read").Secret))
+	acmeKey := s.issueKey("create", "--tenant", "acme", "--scope", "claim,read", "--consumer-prefix", "orders.")
+	acme := server.clientWithKey(newKeyRef(acmeKey.Secret))
+	globex := server.clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "globex", "--scope", "claim,read").Secret))
 
-	for consumer, m := range map[string]*team{"orders.eu": acme, "payments": globex} {
+	for consumer, m := range map[string]*tenantClient{"orders.eu": acme, "payments": globex} {
 		want := warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
 		if m == globex {
 			want = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 		}
 		p, err := m.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: consumer})
 		if err != nil || !p.GetDeclared() || p.GetPolicy().GetOnUnavailable() != want || p.GetPolicy().GetRedeliveryWindow().AsDuration() != 4*time.Hour {
-			t.Errorf("policy of %s: %v, %v", consumer, p, err)
+			t.Errorf("policy of %s = %v, %v; want it declared with %v and a 4h window", consumer, p, err, want)
 		}
 	}
-	if _, err := acme.claim("payments"); connect.CodeOf(err) != connect.CodePermissionDenied {
-		t.Errorf("a consumer that the key is not for: %v", err)
+	if _, err := acme.claimNew("payments"); connect.CodeOf(err) != connect.CodePermissionDenied {
+		t.Errorf("claim outside the key's consumer prefix: %v, want PermissionDenied", err)
 	}
 
-	atWork, neighbours := newCrew("orders.eu", acme), newCrew("payments", globex)
-	atWork.task(t)
-	neighbours.task(t)
-	if n := sumMetric(grantsMetric, server); n < crewTask/2 {
-		t.Errorf("metrics show %v grants", n)
+	acmeLoad, globexLoad := startLoad("orders.eu", acme), startLoad("payments", globex)
+	acmeLoad.awaitProgress(t)
+	globexLoad.awaitProgress(t)
+	if n := sumMetric(grantsMetric, server); n < loadStepCalls/2 {
+		t.Errorf("metrics show %v grants, want at least %d", n, loadStepCalls/2)
 	}
-	next := s.key("rotate", acmeKey.Key.ID, "--tenant", "acme", "--overlap", "1h")
-	atWork.task(t) // with the old one
+	next := s.issueKey("rotate", acmeKey.Key.ID, "--tenant", "acme", "--overlap", "1h")
+	acmeLoad.awaitProgress(t) // the old key still works during the overlap
 	acme.key.Store(&next.Secret)
-	atWork.task(t)
+	acmeLoad.awaitProgress(t)
 	s.change("keys", "revoke", acmeKey.Key.ID, "--tenant", "acme")
-	old := server.team(keyOf(acmeKey.Secret))
+	old := server.clientWithKey(newKeyRef(acmeKey.Secret))
 	poll.Eventually(t, "the old key is refused", func() bool {
-		_, err := old.claim("orders.eu")
+		_, err := old.claimNew("orders.eu")
 		return connect.CodeOf(err) == connect.CodeUnauthenticated
 	})
-	atWork.task(t)
-	if err := atWork.end(); err != nil {
-		t.Errorf("of %d calls while the key changed one failed: %v", atWork.calls.Load(), err)
+	acmeLoad.awaitProgress(t)
+	if err := acmeLoad.stop(); err != nil {
+		t.Errorf("one of %d calls failed during the key rotation: %v", acmeLoad.calls.Load(), err)
 	}
 
-	suspend(t, s, acme)
-	neighbours.task(t)
-	if err := neighbours.end(); err != nil {
-		t.Errorf("the other tenant: %v", err)
+	checkSuspension(t, s, acme)
+	globexLoad.awaitProgress(t)
+	if err := globexLoad.stop(); err != nil {
+		t.Errorf("a call of the other tenant failed: %v", err)
 	}
-	readLog(t, s, acmeKey.Key.ID, []string{acmeKey.Secret, next.Secret})
+	checkAuditLog(t, s, acmeKey.Key.ID, []string{acmeKey.Secret, next.Secret})
 }
 
-// suspend suspends the tenant acme while it works.
-func suspend(t *testing.T, s *site, acme *team) {
+// checkSuspension suspends the tenant acme. New claims must fail, but earlier grants can still be
+// extended, completed and released.
+func checkSuspension(t *testing.T, s *installation, acme *tenantClient) {
 	t.Helper()
-	var begun []op
+	var granted []op
 	for range 3 {
-		o, err := acme.claim("orders.eu")
+		o, err := acme.claimNew("orders.eu")
 		if err != nil {
 			t.Fatal(err)
 		}
-		begun = append(begun, o)
+		granted = append(granted, o)
 	}
 	s.change("tenants", "suspend", "acme")
 	poll.Eventually(t, "nothing new is granted", func() bool {
-		_, err := acme.claim("orders.eu")
+		_, err := acme.claimNew("orders.eu")
 		return connect.CodeOf(err) == connect.CodePermissionDenied || connect.CodeOf(err) == connect.CodeFailedPrecondition
 	})
 	ctx := t.Context()
-	res, err := acme.Extend(ctx, &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{begun[0].extend()}})
+	res, err := acme.Extend(ctx, &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{granted[0].extend()}})
 	if err != nil || len(res.GetResults()) != 1 || res.GetResults()[0].GetExtend().GetStatus() != warifuv1.Status_STATUS_OK {
-		t.Errorf("what was granted cannot be extended: %v, %v", res, err)
+		t.Errorf("Extend after the suspension = %v, %v; want OK", res, err)
 	}
-	for _, o := range begun[:2] {
+	for _, o := range granted[:2] {
 		if err := acme.complete(o); err != nil {
-			t.Errorf("what was granted cannot be completed: %v", err)
+			t.Errorf("Complete after the suspension: %v, want success", err)
 		}
 	}
-	o := begun[2]
+	o := granted[2]
 	if res, err := acme.Release(ctx, &warifuv1.ReleaseRequest{
 		Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Fence: o.fence,
 	}); err != nil || res.GetStatus() != warifuv1.Status_STATUS_OK {
-		t.Errorf("what was granted cannot be released: %v, %v", res, err)
+		t.Errorf("Release after the suspension = %v, %v; want OK", res, err)
 	}
 }
 
-// readLog reads all of the day back.
-func readLog(t *testing.T, s *site, key string, secrets []string) {
+// checkAuditLog requires an entry for each change, newest first, and no key secrets.
+func checkAuditLog(t *testing.T, s *installation, key string, secrets []string) {
 	t.Helper()
 	var log []struct {
 		Action, Actor, Target, Reason, RequestID string
 		At                                       time.Time
 	}
-	s.read(&log, "audit", "list", "--tenant", "acme")
+	s.runJSON(&log, "audit", "list", "--tenant", "acme")
 	var actions []string
 	for _, e := range log {
 		actions = append(actions, e.Action)
 		if e.Reason != "a test" || e.Actor == "" || e.RequestID == "" || e.At.IsZero() {
-			t.Errorf("an entry says too little: %+v", e)
+			t.Errorf("audit entry = %+v, want a reason, an actor, a request ID and a time", e)
 		}
 		if strings.HasPrefix(e.Action, "key.re") && e.Target != key {
-			t.Errorf("%s of %s, want %s", e.Action, e.Target, key)
+			t.Errorf("%s has the target %s, want %s", e.Action, e.Target, key)
 		}
 	}
 	want := []string{"tenant.suspend", "key.revoke", "key.rotate", "key.create", "consumer.put", "tenant.create"}
 	if !slices.Equal(actions, want) {
-		t.Errorf("the log of acme: %v, want %v", actions, want)
+		t.Errorf("audit actions of acme = %v, want %v", actions, want)
 	}
 	all := string(s.run("audit", "list", "--limit", "0", "-o", "json"))
 	for _, want := range []string{`"bootstrap"`, `"globex"`, `"payments"`} {
 		if !strings.Contains(all, want) {
-			t.Errorf("the log of everything has no %s", want)
+			t.Errorf("the platform's audit log lacks %s", want)
 		}
 	}
 	for _, text := range secrets {
 		if secret := strings.Split(text, "_")[3]; strings.Contains(all, secret) {
-			t.Error("the log has a secret")
+			t.Error("the audit log contains a key's secret")
 		}
 	}
 }

@@ -22,17 +22,17 @@ import (
 	"github.com/warifu/warifu/server/journal"
 )
 
-// The consumers of a server whose store goes away.
+// The consumers differ in their policy for a store outage.
 const (
-	opens  = "opens"
-	closes = "closes"
+	failOpenConsumer   = "opens"
+	failClosedConsumer = "closes"
 )
 
-// storeTimeout is how long each claim would wait for a store that is away.
+// storeTimeout is how long each claim would wait for an unavailable store.
 // It also bounds the server's first queries, so it must suffice on a busy machine.
 const storeTimeout = 3 * time.Second
 
-// journaledHost is a server on a database, with the smallest journal there is.
+// journaledHost is a server on a database, with a journal of the minimum size.
 func journaledHost(t *testing.T, store string) *host {
 	t.Helper()
 	c := newCredential()
@@ -54,17 +54,17 @@ tenants:
     consumers:
       - {name: %s, redelivery_window: 4h, on_unavailable: FAIL_OPEN}
       - {name: %s, redelivery_window: 4h, on_unavailable: FAIL_CLOSED}
-`, store, storeTimeout, h.journal(), c.key.ID, hex.EncodeToString(c.key.SecretSHA256[:]), opens, closes)
-	if err := os.WriteFile(h.config(), []byte(config), 0o600); err != nil {
+`, store, storeTimeout, h.journalDir(), c.key.ID, hex.EncodeToString(c.key.SecretSHA256[:]), failOpenConsumer, failClosedConsumer)
+	if err := os.WriteFile(h.configPath(), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return h
 }
 
-func (h *host) journal() string { return filepath.Join(h.dir, "journal") }
+func (h *host) journalDir() string { return filepath.Join(h.dir, "journal") }
 
-// errorInfo takes the product's detail out of an error, and how long the standard
-// one says to wait; nil and 0 where there is none.
+// errorInfo returns an error's Warifu detail, and the delay in its standard RetryInfo. They are
+// nil and 0 if absent.
 func errorInfo(err error) (found *warifuv1.ErrorInfo, wait time.Duration) {
 	var wire *connect.Error
 	if !errors.As(err, &wire) {
@@ -90,96 +90,96 @@ func reasonOf(err error) warifuv1.Reason {
 	return found.GetReason()
 }
 
-// unprotected are the runs that were answered so.
-type unprotected struct {
+// unprotectedRuns are the claims that got the decision UNPROTECTED.
+type unprotectedRuns struct {
 	sync.Mutex
 	runs map[string]string // attempts by event
 }
 
-// TestStoreOutageFailsOpenOrClosedByPolicy: without a store a consumer that is FAIL_OPEN works on, and each
-// of its unprotected runs is in the journal before it is answered: a kill -9 loses
-// none of them. One that is FAIL_CLOSED is told when to come back, and so are both
-// when the journal is full. When the store is back, so is protection.
+// During an outage, a FAIL_OPEN consumer gets UNPROTECTED. The server journals each such run
+// before it responds, so a kill loses none. A FAIL_CLOSED consumer gets Unavailable with a retry
+// delay, and so does a FAIL_OPEN one once the journal is full. Grants resume when the store is back.
 func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	t.Parallel()
 	c := newDatabase(t)
 	h := journaledHost(t, c.url)
 	server := h.start()
-	m := server.team(keyOf(h.key))
-	var kept op
+	client := server.clientWithKey(newKeyRef(h.key))
+	var grantedEarlier op
 	poll.Eventually(t, "a claim is granted", func() bool {
-		o, err := m.claim(opens) // its completion must not fail open
-		kept = o
+		o, err := client.claimNew(failOpenConsumer) // its completion must not fail open
+		grantedEarlier = o
 		return err == nil
 	})
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	answered := &unprotected{runs: map[string]string{}}
+	answered := &unprotectedRuns{runs: map[string]string{}}
 	var clients sync.WaitGroup
-	for range fleetClients {
+	for range clientCount {
 		clients.Go(func() {
-			for range times(10) {
-				m.open(t, answered)
-				m.closed(t, closes)
+			for range soakScaled(10) {
+				client.wantUnprotected(t, answered)
+				client.wantUnavailable(t, failClosedConsumer)
 			}
 		})
 	}
 	clients.Wait()
-	m.openWithoutStore(t, server, answered)
-	if _, err := m.Complete(t.Context(), kept.complete()); err == nil || connect.CodeOf(err) != connect.CodeUnavailable {
-		t.Errorf("a completion without a store: %v", err)
+	client.awaitOpenBreaker(t, server, answered)
+	if _, err := client.Complete(t.Context(), grantedEarlier.complete()); err == nil || connect.CodeOf(err) != connect.CodeUnavailable {
+		t.Errorf("completion during the outage: %v, want Unavailable", err)
 	}
 	if err := c.database.Start(); err != nil {
 		t.Fatal(err)
 	}
-	m.protects(t) // without a restart
+	client.awaitProtection(t) // without a restart
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	m.openWithoutStore(t, server, answered)
+	client.awaitOpenBreaker(t, server, answered)
 	server.mustKill()
-	answered.mustBeIn(t, h.journal())
+	answered.requireInJournal(t, h.journalDir())
 
 	if err := c.database.Start(); err != nil {
 		t.Fatal(err)
 	}
 	server = h.start()
-	m = server.team(keyOf(h.key))
-	m.protects(t)
+	client = server.clientWithKey(newKeyRef(h.key))
+	client.awaitProtection(t)
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	m.fill(t, answered, strings.Repeat("x", 400))
-	m.fill(t, answered, "")
-	m.closed(t, opens)
+	// Long event IDs fill the journal quickly, and short ones use up the remaining space.
+	client.fillJournal(t, answered, strings.Repeat("x", 400))
+	client.fillJournal(t, answered, "")
+	client.wantUnavailable(t, failOpenConsumer)
 	server.Kill()
-	answered.mustBeIn(t, h.journal())
+	answered.requireInJournal(t, h.journalDir())
 }
 
-// ask claims until the server is not too busy to answer. It is soon: each call
-// waits for the store, and the server lets few do so while it is slow.
-func (m *team) ask(t *testing.T, o op) (*warifuv1.ClaimResponse, error) {
+// claimRetryingOverload resends a claim while it gets OVERLOADED. That is common here, because
+// each call waits for the store and the server then admits few.
+func (m *tenantClient) claimRetryingOverload(t *testing.T, o op) (*warifuv1.ClaimResponse, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
 		res, err := m.Claim(ctx, &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt})
 		if found, wait := errorInfo(err); found.GetReason() != warifuv1.Reason_REASON_OVERLOADED || t.Failed() {
 			return res, err
 		} else if !found.GetNotApplied() || wait <= 0 {
-			return res, fmt.Errorf("a busy server says too little: %w", err)
+			return res, fmt.Errorf("OVERLOADED without not_applied or a retry delay: %w", err)
 		}
 	}
 }
 
-// open demands an unprotected answer.
-func (m *team) open(t *testing.T, answered *unprotected) {
+// wantUnprotected claims a new event of the FAIL_OPEN consumer, and records the run.
+func (m *tenantClient) wantUnprotected(t *testing.T, answered *unprotectedRuns) {
 	t.Helper()
-	o := op{consumer: opens, event: uuid.NewString(), attempt: uuid.NewString()}
-	res, err := m.ask(t, o)
+	o := op{consumer: failOpenConsumer, event: uuid.NewString(), attempt: uuid.NewString()}
+	res, err := m.claimRetryingOverload(t, o)
 	if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED || res.GetGrant() != nil {
-		t.Errorf("FAIL_OPEN without a store: %v, %v", res, err)
+		t.Errorf("FAIL_OPEN claim during the outage = %v, %v; want UNPROTECTED without a grant", res, err)
 		return
 	}
 	answered.Lock()
@@ -187,9 +187,9 @@ func (m *team) open(t *testing.T, answered *unprotected) {
 	answered.runs[o.event] = o.attempt
 }
 
-// openWithoutStore requires that the circuit breaker keeps most claims from waiting
-// for a store that is down. The other claims are its probes.
-func (m *team) openWithoutStore(t *testing.T, server *process, answered *unprotected) {
+// awaitOpenBreaker requires that the circuit breaker keeps most claims from waiting for a
+// store that is down. The other claims are its probes.
+func (m *tenantClient) awaitOpenBreaker(t *testing.T, server *process, answered *unprotectedRuns) {
 	t.Helper()
 	const claims = 21
 	skipped := func() float64 {
@@ -202,41 +202,41 @@ func (m *team) openWithoutStore(t *testing.T, server *process, answered *unprote
 	poll.Eventually(t, "most claims skip the store", func() bool {
 		before := skipped()
 		for range claims {
-			m.open(t, answered)
+			m.wantUnprotected(t, answered)
 		}
 		return skipped()-before > claims/2
 	})
 }
 
-// protects waits until the store is asked again, which takes no restart.
-func (m *team) protects(t *testing.T) {
+// awaitProtection waits until the server grants claims again.
+func (m *tenantClient) awaitProtection(t *testing.T) {
 	t.Helper()
-	poll.Eventually(t, "the store is back, and protects", func() bool {
-		_, err := m.claim(opens)
+	poll.Eventually(t, "a claim is granted after the outage", func() bool {
+		_, err := m.claimNew(failOpenConsumer)
 		return err == nil
 	})
 }
 
-// closed demands a refusal that says when to come back.
-func (m *team) closed(t *testing.T, consumer string) {
+// wantUnavailable requires Unavailable with a retry delay.
+func (m *tenantClient) wantUnavailable(t *testing.T, consumer string) {
 	t.Helper()
-	res, err := m.ask(t, op{consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()})
+	res, err := m.claimRetryingOverload(t, op{consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()})
 	found, wait := errorInfo(err)
 	if connect.CodeOf(err) != connect.CodeUnavailable || found.GetRetryAfter().AsDuration() <= 0 || wait <= 0 {
-		t.Errorf("%s without a store: %v, %v, retry in %v", consumer, res, err, wait)
+		t.Errorf("%s during the outage: %v, %v, retry in %v; want Unavailable with a retry delay", consumer, res, err, wait)
 	}
 }
 
-// fill sends batches, and smaller ones when those find no room, until the journal
-// has none for a single run. Their names end in the suffix.
-func (m *team) fill(t *testing.T, answered *unprotected, suffix string) {
+// fillJournal sends batches, halving their size when runs are refused, until the journal has no
+// space for a single run. The event IDs end in suffix.
+func (m *tenantClient) fillJournal(t *testing.T, answered *unprotectedRuns, suffix string) {
 	t.Helper()
 	const batchesMax = 100
 	items := 500
 	for range batchesMax {
 		batch := &warifuv1.BatchClaimRequest{}
 		for range items {
-			batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: opens, EventId: uuid.NewString() + suffix, AttemptId: uuid.NewString()})
+			batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: failOpenConsumer, EventId: uuid.NewString() + suffix, AttemptId: uuid.NewString()})
 		}
 		res, err := m.BatchClaim(t.Context(), batch)
 		if err != nil {
@@ -250,7 +250,7 @@ func (m *team) fill(t *testing.T, answered *unprotected, suffix string) {
 			case e != nil && e.GetInfo().GetRetryAfter().AsDuration() > 0:
 				refused++
 			default:
-				t.Fatalf("item %d: %v", i, r)
+				t.Fatalf("item %d = %v, want UNPROTECTED or an error with a retry delay", i, r)
 			}
 		}
 		if refused > 0 && items == 1 {
@@ -261,11 +261,11 @@ func (m *team) fill(t *testing.T, answered *unprotected, suffix string) {
 			items = max(1, items/2)
 		}
 	}
-	t.Fatal("the journal does not fill")
+	t.Fatalf("the journal is not full after %d batches", batchesMax)
 }
 
-// mustBeIn demands each of the runs in the journal of a server that was killed.
-func (u *unprotected) mustBeIn(t *testing.T, dir string) {
+// requireInJournal checks that the journal of a killed server has every run.
+func (u *unprotectedRuns) requireInJournal(t *testing.T, dir string) {
 	t.Helper()
 	j, err := journal.New(journal.Config{Dir: dir, Clock: time.Now})
 	if err != nil {
@@ -281,8 +281,8 @@ func (u *unprotected) mustBeIn(t *testing.T, dir string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Key.Consumer != opens || r.Key.Tenant != 1 {
-			t.Errorf("the journal has a run of %+v", r.Key)
+		if r.Key.Consumer != failOpenConsumer || r.Key.Tenant != 1 {
+			t.Errorf("the journal has a run of the unexpected key %+v", r.Key)
 		}
 		found[r.Key.EventID] = uuid.UUID(r.Attempt).String()
 	}
@@ -293,7 +293,7 @@ func (u *unprotected) mustBeIn(t *testing.T, dir string) {
 		}
 	}
 	if missing > 0 || len(u.runs) == 0 {
-		t.Errorf("of %d runs that were answered %d are not in the journal of %d", len(u.runs), missing, len(found))
+		t.Errorf("of %d unprotected runs, %d are missing from the journal of %d; want some runs and none missing", len(u.runs), missing, len(found))
 	}
 	t.Logf("%d runs were answered; the journal has %d", len(u.runs), len(found))
 }

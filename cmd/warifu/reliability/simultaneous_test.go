@@ -14,31 +14,29 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// crowd is how many ask at once.
-var crowd = []int{2, 3, 8, 16, 33, 64}
+// attemptCounts are the numbers of concurrent attempts to test.
+var attemptCounts = []int{2, 3, 8, 16, 33, 64}
 
-// TestConcurrentClaimsGetExactlyOneGrant: of any number of attempts at one key exactly one is
-// granted, the others are in progress, and all of them get its result once it
-// is there. One-shot claims are in progress for nobody: the others are
-// duplicates at once.
+// The other attempts get IN_PROGRESS, and the winner's result once it has completed. A record
+// call claims and completes in one step, so there the others get DUPLICATE at once.
 func TestConcurrentClaimsGetExactlyOneGrant(t *testing.T) {
 	t.Parallel()
 	p := newHost(t).start()
 	for name, claim := range map[string]claimer{
-		"generated client":      generated(p, false),
-		"generated, one batch":  oneBatch(p),
-		"generated, record":     generated(p, true),
-		"SDK, batching":         throughSDK(p.sdk(nil), false),
-		"SDK, batching, record": throughSDK(p.sdk(nil), true),
-		"SDK, no batching":      throughSDK(p.sdk(nil, warifu.WithBatching(warifu.Batching{ItemsMax: 1, Senders: 64})), false),
+		"generated client":      viaGeneratedClient(p, false),
+		"generated, one batch":  viaOneBatch(p),
+		"generated, record":     viaGeneratedClient(p, true),
+		"SDK, batching":         viaSDK(p.sdk(nil), false),
+		"SDK, batching, record": viaSDK(p.sdk(nil), true),
+		"SDK, no batching":      viaSDK(p.sdk(nil, warifu.WithBatching(warifu.Batching{ItemsMax: 1, Senders: 64})), false),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			client, _ := p.dial(nil)
-			for _, n := range crowd {
-				for _, consumer := range []string{regrant, hold} {
-					for round := range repeats(1, 16) {
-						s := &stampede{t: t, client: client, key: op{consumer: consumer, event: fmt.Sprintf("%s %d %d", name, n, round)}}
+			for _, n := range attemptCounts {
+				for _, consumer := range []string{regrantConsumer, holdConsumer} {
+					for round := range quickOrSoak(1, 16) {
+						s := &claimRace{t: t, client: client, key: op{consumer: consumer, event: fmt.Sprintf("%s %d %d", name, n, round)}}
 						s.run(n, claim)
 					}
 				}
@@ -50,14 +48,14 @@ func TestConcurrentClaimsGetExactlyOneGrant(t *testing.T) {
 // claimer sends all operations at the same time.
 type claimer func(*testing.T, []op) []reply
 
-// stampede is one key and all who want it.
-type stampede struct {
+// claimRace is many attempts that claim one key at once.
+type claimRace struct {
 	t      *testing.T
-	client api
+	client claimClient
 	key    op
 }
 
-func (s *stampede) run(n int, claim claimer) {
+func (s *claimRace) run(n int, claim claimer) {
 	s.t.Helper()
 	ops := make([]op, n)
 	for i := range ops {
@@ -73,42 +71,42 @@ func (s *stampede) run(n int, claim claimer) {
 		}
 	}
 	if winner < 0 {
-		s.t.Fatalf("%d claims of one key: %v", n, counts)
+		s.t.Fatalf("%d claims of one key got %v, want one GRANTED", n, counts)
 	}
 	loser := "IN_PROGRESS"
 	if replies[winner].recorded {
 		loser = "DUPLICATE"
 	}
 	if counts["GRANTED"] != 1 || counts[loser] != n-1 {
-		s.t.Fatalf("%d claims of one key: %v", n, counts)
+		s.t.Fatalf("%d claims of one key got %v, want one GRANTED and the rest %s", n, counts, loser)
 	}
-	s.settle(ops, replies, winner)
+	s.checkReplays(ops, replies, winner)
 }
 
-// settle completes the winner's work, and everybody asks again.
-func (s *stampede) settle(ops []op, replies []reply, winner int) {
+// checkReplays completes the winner's attempt. Every attempt must then get its result.
+func (s *claimRace) checkReplays(ops []op, replies []reply, winner int) {
 	s.t.Helper()
 	won := ops[winner]
 	for i, r := range replies {
 		if r.verdict == "DUPLICATE" && (r.body != won.body || r.own) {
-			s.t.Errorf("claim %d was replayed %q, the winner recorded %q", i, r.body, won.body)
+			s.t.Errorf("claim %d was replayed %q, want the winner's %q, not marked as its own", i, r.body, won.body)
 		}
 	}
 	if !replies[winner].recorded {
 		won.kind, won.fence = completeCall, replies[winner].fence
 		if r := s.send(won); r.verdict != "OK" {
-			s.t.Fatalf("the winner's completion: %+v", r)
+			s.t.Fatalf("the winner's completion = %+v, want OK", r)
 		}
 	}
 	for i, o := range ops {
 		o.kind = claimCall
 		if r := s.send(o); r.verdict != "DUPLICATE" || r.body != won.body || r.own != (i == winner) {
-			s.t.Fatalf("claim %d after the completion: %+v", i, r)
+			s.t.Fatalf("claim %d after the completion = %+v, want DUPLICATE with the winner's result", i, r)
 		}
 	}
 }
 
-func (s *stampede) send(o op) reply {
+func (s *claimRace) send(o op) reply {
 	s.t.Helper()
 	r, err := resendShed(s.t.Context(), func() (reply, error) { return send(s.t.Context(), s.client, o) })
 	if err != nil {
@@ -128,8 +126,8 @@ func resendShed(ctx context.Context, call func() (reply, error)) (reply, error) 
 	}
 }
 
-// together calls f for each operation at the same moment.
-func together(t *testing.T, ops []op, f func(context.Context, op) (reply, error)) []reply {
+// callConcurrently calls f for each operation at the same moment.
+func callConcurrently(t *testing.T, ops []op, f func(context.Context, op) (reply, error)) []reply {
 	t.Helper()
 	replies := make([]reply, len(ops))
 	start := make(chan struct{})
@@ -148,11 +146,11 @@ func together(t *testing.T, ops []op, f func(context.Context, op) (reply, error)
 	return replies
 }
 
-func generated(p *process, record bool) claimer {
+func viaGeneratedClient(p *process, record bool) claimer {
 	client, _ := p.dial(nil)
 	return func(t *testing.T, ops []op) []reply {
 		t.Helper()
-		return together(t, ops, func(ctx context.Context, o op) (reply, error) {
+		return callConcurrently(t, ops, func(ctx context.Context, o op) (reply, error) {
 			if record {
 				o.kind = recordCall
 			}
@@ -161,8 +159,8 @@ func generated(p *process, record bool) claimer {
 	}
 }
 
-// oneBatch sends all claims in one request, where they are folded in order.
-func oneBatch(p *process) claimer {
+// viaOneBatch sends all claims in one request, which the server decides in order.
+func viaOneBatch(p *process) claimer {
 	client, _ := p.dial(nil)
 	return func(t *testing.T, ops []op) []reply {
 		t.Helper()
@@ -177,27 +175,27 @@ func oneBatch(p *process) claimer {
 			t.Fatal(err)
 		}
 		if replies[0].verdict != "GRANTED" {
-			t.Errorf("the first item of a batch lost to a later one: %+v", replies)
+			t.Errorf("replies = %+v, want the first item granted", replies)
 		}
 		return replies
 	}
 }
 
-func throughSDK(c *warifu.Client, record bool) claimer {
+func viaSDK(c *warifu.Client, record bool) claimer {
 	return func(t *testing.T, ops []op) []reply {
 		t.Helper()
-		return together(t, ops, func(ctx context.Context, o op) (reply, error) {
-			e, as := warifu.Event{Consumer: o.consumer, ID: o.event}, warifu.WithAttemptID(o.attempt)
+		return callConcurrently(t, ops, func(ctx context.Context, o op) (reply, error) {
+			e, withAttempt := warifu.Event{Consumer: o.consumer, ID: o.event}, warifu.WithAttemptID(o.attempt)
 			var answer warifu.Claim
 			var err error
 			if record {
-				answer, err = c.Record(ctx, e, warifu.Completion{Body: []byte(o.body), ContentType: "text/plain"}, as, warifu.WithLease(leaseLength))
+				answer, err = c.Record(ctx, e, warifu.Completion{Body: []byte(o.body), ContentType: "text/plain"}, withAttempt, warifu.WithLease(leaseLength))
 			} else {
-				answer, err = c.Claim(ctx, e, as, warifu.WithLease(leaseLength))
+				answer, err = c.Claim(ctx, e, withAttempt, warifu.WithLease(leaseLength))
 			}
 			return reply{
 				verdict: answer.Decision.String(), fence: answer.Grant.Fence, number: answer.Grant.Attempt,
-				recorded: answer.Grant.Recorded, own: answer.OwnAttempt, body: short(string(answer.Stored.Body)),
+				recorded: answer.Grant.Recorded, own: answer.OwnAttempt, body: abbreviate(string(answer.Stored.Body)),
 			}, err
 		})
 	}

@@ -21,6 +21,8 @@ type blockedHolder struct {
 	extends bool
 }
 
+// Another database session holds a lock until the workers' leases have expired. They could not
+// complete or extend, so a redelivery must not take over before they can report.
 func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
 	const (
@@ -30,14 +32,14 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 	for name, lock := range map[string]string{"table": tableLock, "rows": rowLocks} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 			defer cancel()
-			s := newSite(t, newDatabase(t).url, 2)
-			servers := s.open()
+			s := newInstallation(t, newDatabase(t).url, 2)
+			servers := s.bootstrapAndStart()
 			s.change("tenants", "create", "acme")
-			secret := s.key("create", "--tenant", "acme", "--scope", "claim").Secret
-			near, far := servers[0].team(keyOf(secret)), servers[1].team(keyOf(secret))
-			awaitGrants([]*team{near, far})
+			secret := s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret
+			holderServer, otherServer := servers[0].clientWithKey(newKeyRef(secret)), servers[1].clientWithKey(newKeyRef(secret))
+			awaitGrants([]*tenantClient{holderServer, otherServer})
 			worker := servers[0].sdk(nil, warifu.WithAPIKey(secret), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
 			holders := []*blockedHolder{
 				{event: datedEvent("small result"), result: warifu.Completion{Body: []byte("done")}},
@@ -65,7 +67,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 			for _, h := range holders {
 				// A redelivery meets the lock first, so the server already knows the key to be locked.
 				poll.EventuallyNoError(t, "a redelivery to meet the lock", func() error {
-					res, err := near.Claim(ctx, h.event.newClaim())
+					res, err := holderServer.Claim(ctx, h.event.newClaim())
 					if time.Now().Before(h.grant.LeaseUntil) || reasonOf(err) != warifuv1.Reason_REASON_OVERLOADED {
 						return errors.Join(fmt.Errorf("got %v", res), err)
 					}
@@ -79,7 +81,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 
 			for _, h := range holders {
 				for range 5 { // the first may still meet the lock, or the end of the lease
-					if res, _ := far.Claim(ctx, h.event.newClaim()); res.GetDecision() == warifuv1.Decision_DECISION_GRANTED {
+					if res, _ := otherServer.Claim(ctx, h.event.newClaim()); res.GetDecision() == warifuv1.Decision_DECISION_GRANTED {
 						t.Errorf("%s: a redelivery was granted before the holder could report", h.event.id)
 					}
 				}
@@ -91,7 +93,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 				if err != nil {
 					t.Errorf("%s: the holder's completion failed: %v", h.event.id, err)
 				}
-				far.wantDecision("after the completion", h.event, "DUPLICATE")
+				otherServer.wantDecision("after the completion", h.event, "DUPLICATE")
 			}
 		})
 	}

@@ -7,78 +7,76 @@ import (
 )
 
 const (
-	// chaosSends are made in each round: one for each blow, with keys of its own.
+	// chaosSends is the number of calls per round. Each round has new keys and one fault.
 	chaosSends = 200
-	// shortLease is what the workers ask for, the shortest there is; a server
-	// that sleeps does so for longer.
-	shortLease  = time.Second
-	sleepMin    = shortLease + 500*time.Millisecond
-	cutsOfBlow  = 5
-	cutPauseMax = 100 * time.Millisecond
+	// shortLease is the minimum lease, which the workers use. A paused server stays paused
+	// for longer.
+	shortLease   = time.Second
+	pauseMin     = shortLease + 500*time.Millisecond
+	cutsPerFault = 5
+	cutPauseMax  = 100 * time.Millisecond
 )
 
-// outageMax bounds an outage of the database: in the long form it lasts longer
-// than a server's calls, with all their retries.
-func outageMax() time.Duration { return time.Duration(times(1)) * time.Second }
+// outageMax bounds a database outage. In a soak run it outlasts a server's calls with all
+// their retries.
+func outageMax() time.Duration { return time.Duration(soakScaled(1)) * time.Second }
 
-// TestReplicasStayLinearizableUnderServerAndDatabaseFaults has three servers share a PostgreSQL, and one blow
-// after another fall on servers, connections and database while clients of two
-// kinds go on: a fleet, whose whole history is judged, and workers that use the
-// SDK under leases that really end.
+// Three servers share a PostgreSQL, while faults hit the servers, their connections and the
+// database in turn. There are two kinds of clients. Random clients record a history that must be
+// linearizable. SDK workers use leases that really expire, and must never hold two live grants.
 func TestReplicasStayLinearizableUnderServerAndDatabaseFaults(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t)
-	c := &chaos{cluster: newCluster(t, f.rng), fleet: f}
-	f.seats = nil
+	clients := newRandomClients(t)
+	c := &chaos{cluster: newCluster(t, clients.rng), clients: clients}
+	clients.slots = nil
 	for _, r := range c.replicas {
-		f.seats = append(f.seats, &r.seat)
+		clients.slots = append(clients.slots, &r.serverSlot)
 	}
-	s := newShop(t, fork(f.rng), c.replicas)
-	defer s.wait()
-	for range times(1) {
-		for _, i := range f.rng.Perm(len(blows)) {
-			f.play(chaosSends, func() { blows[i].fall(c) })
-			c.bury()
+	workers := startWorkerPool(t, forkRandom(clients.rng), c.replicas)
+	defer workers.drain()
+	for range soakScaled(1) {
+		for _, i := range clients.rng.Perm(len(chaosFaults)) {
+			clients.runRound(chaosSends, func() { chaosFaults[i].inject(c) })
+			c.endCallsToDeadServers()
 			if t.Failed() {
 				return
 			}
 		}
 	}
-	f.encores(reachedSoon, noTrouble)
-	s.wait()
-	c.calm.Store(true)
-	c.mustHaveRoom()
-	f.history.add(c.stored(f.history)...)
-	f.history.mustBeLinear(t)
-	f.history.mustHave(t, reachedSoon)
-	s.mustKeepPromises(c.cluster)
+	clients.runUntilSeen(commonResponses, noFault)
+	workers.drain()
+	c.faultsOff.Store(true)
+	c.requireNoConnectionLeak()
+	clients.history.add(c.storedAsLookups(clients.history)...)
+	clients.history.requireLinearizable(t)
+	clients.history.requireResponses(t, commonResponses)
+	workers.requireGuarantees(c.cluster)
 }
 
 type chaos struct {
 	*cluster
-	fleet *fleet
-	dead  []int // runs that were killed
+	clients *randomClients
+	dead    []int // the server processes that were killed
 }
 
-// blows are what befalls the cluster. Each returns when it is over and the
-// servers that it hit have recovered.
-var blows = []struct {
-	name string
-	fall func(*chaos)
+// Each fault returns when it is over and the affected servers have recovered.
+var chaosFaults = []struct {
+	name   string
+	inject func(*chaos)
 }{
 	{"a server is killed", (*chaos).killServer},
-	{"a server sleeps", (*chaos).stopServer},
+	{"a server is paused", (*chaos).pauseServer},
 	{"the database crashes", (*chaos).crashDatabase},
 	{"the database stalls", (*chaos).stallDatabase},
-	{"connections are cut", (*chaos).cut},
-	{"connections are refused", (*chaos).refuse},
-	{"the database crashes while a server sleeps", (*chaos).crashBehindSleeper},
-	{"a server is killed while the database stalls", (*chaos).killInStall},
+	{"connections are cut", (*chaos).cutConnections},
+	{"connections are refused", (*chaos).refuseConnections},
+	{"the database crashes while a server is paused", (*chaos).crashDatabaseDuringPause},
+	{"a server is killed while the database stalls", (*chaos).killServerDuringStall},
 }
 
-// pass lets a random time go by, which is part of a blow.
-func (c *chaos) pass(least, most time.Duration) {
-	timer := time.NewTimer(least + time.Duration(c.fleet.rng.Int64N(int64(most-least))))
+// sleepBetween sleeps for a random time.
+func (c *chaos) sleepBetween(least, most time.Duration) {
+	timer := time.NewTimer(least + time.Duration(c.clients.rng.Int64N(int64(most-least))))
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -86,10 +84,10 @@ func (c *chaos) pass(least, most time.Duration) {
 	}
 }
 
-func (c *chaos) anyone() *replica { return c.replicas[c.fleet.rng.IntN(len(c.replicas))] }
+func (c *chaos) randomReplica() *replica { return c.replicas[c.clients.rng.IntN(len(c.replicas))] }
 
-// proxied is a server whose connections can be cut.
-func (c *chaos) proxied() *replica { return c.replicas[1+c.fleet.rng.IntN(len(c.replicas)-1)] }
+// proxiedReplica returns a random server whose connections can be cut.
+func (c *chaos) proxiedReplica() *replica { return c.replicas[1+c.clients.rng.IntN(len(c.replicas)-1)] }
 
 func (c *chaos) must(err error) {
 	c.t.Helper()
@@ -99,36 +97,36 @@ func (c *chaos) must(err error) {
 }
 
 func (c *chaos) killServer() {
-	r := c.anyone()
+	r := c.randomReplica()
 	r.Lock()
 	defer r.Unlock()
 	c.kill(r)
 	c.replace(r)
 }
 
-// replace starts a new run of a server that was killed.
+// replace starts a new process for a server that was killed.
 func (c *chaos) replace(r *replica) {
-	// What it had sent is written or not once its connections are gone.
-	c.await("after "+r.name+" was killed", func(counts map[string]int) bool { return counts[r.name] == 0 })
+	// Once its connections are gone, none of its writes can still commit.
+	c.awaitConnections("after "+r.name+" was killed", func(counts map[string]int) bool { return counts[r.name] == 0 })
 	c.dead = append(c.dead, r.server)
-	c.fleet.history.died(r.server)
+	c.clients.history.serverDied(r.server)
 	c.start(r)
-	c.mustRecover("started anew", r)
+	c.mustRecover("restarted", r)
 }
 
-// bury settles what clients noted of dead runs after these had died.
-func (c *chaos) bury() {
+// endCallsToDeadServers ends the unanswered calls that clients recorded after their server died.
+func (c *chaos) endCallsToDeadServers() {
 	for _, run := range c.dead {
-		c.fleet.history.died(run)
+		c.clients.history.serverDied(run)
 	}
 }
 
-func (c *chaos) stopServer() {
-	r := c.anyone()
+func (c *chaos) pauseServer() {
+	r := c.randomReplica()
 	c.signal(r, syscall.SIGSTOP)
-	c.pass(sleepMin, sleepMin+shortLease)
+	c.sleepBetween(pauseMin, pauseMin+shortLease)
 	c.signal(r, syscall.SIGCONT)
-	c.mustRecover("a server woke up", r)
+	c.mustRecover("a server was resumed", r)
 }
 
 func (c *chaos) signal(r *replica, s syscall.Signal) {
@@ -138,54 +136,54 @@ func (c *chaos) signal(r *replica, s syscall.Signal) {
 
 func (c *chaos) crashDatabase() {
 	c.must(c.database.Kill())
-	c.pass(0, outageMax())
+	c.sleepBetween(0, outageMax())
 	c.must(c.database.Start())
 	c.mustRecover("the database is back", c.replicas...)
 }
 
 func (c *chaos) stallDatabase() {
 	c.must(c.database.Pause())
-	c.pass(0, outageMax())
+	c.sleepBetween(0, outageMax())
 	c.must(c.database.Resume())
-	c.mustRecover("the database goes on", c.replicas...)
+	c.mustRecover("the database was resumed", c.replicas...)
 }
 
-func (c *chaos) cut() {
-	r := c.proxied()
-	for range cutsOfBlow {
+func (c *chaos) cutConnections() {
+	r := c.proxiedReplica()
+	for range cutsPerFault {
 		r.proxy.Cut()
-		c.pass(0, cutPauseMax)
+		c.sleepBetween(0, cutPauseMax)
 	}
 	c.mustRecover("connections were cut", r)
 }
 
-func (c *chaos) refuse() {
-	r := c.proxied()
+func (c *chaos) refuseConnections() {
+	r := c.proxiedReplica()
 	r.proxy.Refusing(true)
 	r.proxy.Cut()
-	c.pass(0, outageMax())
+	c.sleepBetween(0, outageMax())
 	r.proxy.Refusing(false)
-	c.mustRecover("connections are taken again", r)
+	c.mustRecover("connections are accepted again", r)
 }
 
-func (c *chaos) crashBehindSleeper() {
-	r := c.anyone()
+func (c *chaos) crashDatabaseDuringPause() {
+	r := c.randomReplica()
 	c.signal(r, syscall.SIGSTOP)
 	c.must(c.database.Kill())
-	c.pass(sleepMin, sleepMin+outageMax())
+	c.sleepBetween(pauseMin, pauseMin+outageMax())
 	c.must(c.database.Start())
 	c.signal(r, syscall.SIGCONT)
-	c.mustRecover("the database is back and a server woke up", c.replicas...)
+	c.mustRecover("the database is back and a server was resumed", c.replicas...)
 }
 
-func (c *chaos) killInStall() {
-	r := c.anyone()
+func (c *chaos) killServerDuringStall() {
+	r := c.randomReplica()
 	c.must(c.database.Pause())
-	c.pass(0, outageMax())
+	c.sleepBetween(0, outageMax())
 	r.Lock()
 	defer r.Unlock()
 	c.kill(r)
 	c.must(c.database.Resume())
 	c.replace(r)
-	c.mustRecover("the database goes on", c.replicas...)
+	c.mustRecover("the database was resumed", c.replicas...)
 }

@@ -21,40 +21,38 @@ import (
 
 const (
 	clockRounds = 2
-	clockSends  = 300 // of each
+	clockSends  = 300 // per round
 )
 
-// clockShifts are how wrong the clocks of the servers are.
+// clockShifts are the errors of the servers' clocks.
 var clockShifts = [replicaCount]time.Duration{-10 * time.Minute, 0, 10 * time.Minute}
 
-// TestServerClocksApart has the clocks of three servers minutes apart. Time is
-// the database's: leases end for all of them at once, and everything else is as
-// it would be. They run in this process, because a program's clock is the
-// machine's.
-func TestServerClocksApart(t *testing.T) {
+// Leases follow the database's clock, so they expire at the same time for all servers, and the
+// history stays linearizable. The servers run in this process, because a separate process would
+// use the machine's clock.
+func TestServerClockSkewDoesNotAffectLeases(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t)
+	clients := newRandomClients(t)
 	c := newDatabase(t)
-	c.startApart()
-	f.seats = nil
+	c.startSkewedServers()
+	clients.slots = nil
 	for _, r := range c.replicas {
-		f.seats = append(f.seats, &r.seat)
+		clients.slots = append(clients.slots, &r.serverSlot)
 	}
-	s := newShop(t, fork(f.rng), c.replicas)
-	defer s.wait()
-	for range times(clockRounds) {
-		f.play(clockSends, func() { c.handOver(f.rng) })
+	workers := startWorkerPool(t, forkRandom(clients.rng), c.replicas)
+	defer workers.drain()
+	for range soakScaled(clockRounds) {
+		clients.runRound(clockSends, func() { c.checkLeaseTiming(clients.rng) })
 	}
-	f.encores(reachedSoon, noTrouble)
-	s.wait()
-	f.history.add(c.stored(f.history)...)
-	f.history.mustBeLinear(t)
-	f.history.mustHave(t, reachedSoon)
-	s.mustKeepPromises(c)
+	clients.runUntilSeen(commonResponses, noFault)
+	workers.drain()
+	clients.history.add(c.storedAsLookups(clients.history)...)
+	clients.history.requireLinearizable(t)
+	clients.history.requireResponses(t, commonResponses)
+	workers.requireGuarantees(c)
 }
 
-// startApart starts the servers.
-func (c *cluster) startApart() {
+func (c *cluster) startSkewedServers() {
 	c.t.Helper()
 	key := newCredential()
 	for i, shift := range clockShifts {
@@ -67,17 +65,16 @@ func (c *cluster) startApart() {
 	}
 }
 
-// runShifted runs a server whose clock is wrong, until the test ends, and
-// returns where it listens.
+// runShifted runs a server with a wrong clock until the test ends, and returns its address.
 func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address string) {
 	c.t.Helper()
-	began := time.Now()
-	store, err := sqlstore.Open(c.t.Context(), sqlstore.Config{URL: c.url, Monotonic: func() time.Duration { return time.Since(began) }})
+	start := time.Now()
+	store, err := sqlstore.Open(c.t.Context(), sqlstore.Config{URL: c.url, Monotonic: func() time.Duration { return time.Since(start) }})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	table, err := tenant.NewTable([]tenant.Config{{ID: shopID, Name: "shop", Strict: true, Keys: []tenant.Key{key}, Consumers: []tenant.ConsumerConfig{
-		{Name: regrant, Window: 4 * time.Hour}, {Name: hold, Window: 4 * time.Hour, Hold: true},
+		{Name: regrantConsumer, Window: 4 * time.Hour}, {Name: holdConsumer, Window: 4 * time.Hour, Hold: true},
 	}}})
 	if err != nil {
 		c.t.Fatal(err)
@@ -97,7 +94,7 @@ func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address strin
 		front.Close()
 		cancel()
 		if err := <-ended; err != nil {
-			c.t.Errorf("a server ended with %v", err)
+			c.t.Errorf("Run returned %v, want nil", err)
 		}
 		if err := store.Close(); err != nil {
 			c.t.Errorf("close a store: %v", err)
@@ -107,17 +104,16 @@ func (c *cluster) runShifted(key tenant.Key, shift time.Duration) (address strin
 	return front.Listener.Addr().String()
 }
 
-// handOver has one server grant a short lease, all refuse the key to others as
-// long as that lives, each say that as much of it is left, and another hand the
-// key on as soon as it is over.
-func (c *cluster) handOver(rng *rand.Rand) {
+// checkLeaseTiming has one server grant a short lease. Every server must report the same
+// remaining time, and none may grant a takeover before the lease has expired.
+func (c *cluster) checkLeaseTiming(rng *rand.Rand) {
 	c.t.Helper()
 	const lease = 4 * time.Second // outlasts four calls on a busy machine
 	order := rng.Perm(replicaCount)
-	ask := func(i int, attempt string) (*warifuv1.ClaimResponse, time.Time) {
+	claimAt := func(i int, attempt string) (*warifuv1.ClaimResponse, time.Time) {
 		c.t.Helper()
 		m, err := c.replicas[i].client.Claim(c.t.Context(), &warifuv1.ClaimRequest{
-			Consumer: regrant, EventId: fmt.Sprint("handed over by ", order, " ", c.runs), AttemptId: attempt, Lease: durationpb.New(lease),
+			Consumer: regrantConsumer, EventId: fmt.Sprint("handed over by ", order, " ", c.runs), AttemptId: attempt, Lease: durationpb.New(lease),
 		})
 		if err != nil {
 			c.t.Fatal(err)
@@ -125,29 +121,29 @@ func (c *cluster) handOver(rng *rand.Rand) {
 		return m, time.Now()
 	}
 	c.runs++
-	mine, theirs := uuid.NewString(), uuid.NewString()
-	began := time.Now()
-	first, granted := ask(order[0], mine)
+	holder, rival := uuid.NewString(), uuid.NewString()
+	start := time.Now()
+	first, granted := claimAt(order[0], holder)
 	for _, i := range order {
-		again, _ := ask(i, mine)
+		again, _ := claimAt(i, holder)
 		left := again.GetGrant().GetLeaseRemaining().AsDuration()
-		if left > lease || left < lease-time.Since(began) || again.GetGrant().GetFence() != first.GetGrant().GetFence() {
-			c.t.Errorf("%s: %v of a lease of %v is left after %v: %v", c.replicas[i].name, left, lease, time.Since(began), again)
+		if left > lease || left < lease-time.Since(start) || again.GetGrant().GetFence() != first.GetGrant().GetFence() {
+			c.t.Errorf("%s: %v of a %v lease remains after %v, want the difference and the same fence: %v", c.replicas[i].name, left, lease, time.Since(start), again)
 		}
 	}
-	ticker := time.NewTicker(lookPause)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for i := 0; ; i++ {
 		r := c.replicas[order[i%replicaCount]]
-		m, at := ask(order[i%replicaCount], theirs)
+		m, at := claimAt(order[i%replicaCount], rival)
 		if g := m.GetGrant(); g != nil {
-			if at.Sub(began) < lease || g.GetTakeover() != warifuv1.Takeover_TAKEOVER_LEASE_LAPSED || g.GetFence() <= first.GetGrant().GetFence() {
-				c.t.Errorf("%s handed the key on %v after %v: %v", r.name, at.Sub(began), granted.Sub(began), m)
+			if at.Sub(start) < lease || g.GetTakeover() != warifuv1.Takeover_TAKEOVER_LEASE_LAPSED || g.GetFence() <= first.GetGrant().GetFence() {
+				c.t.Errorf("%s granted a takeover at %v, with the first grant at %v; want it after the lease, with a higher fence: %v", r.name, at.Sub(start), granted.Sub(start), m)
 			}
 			return
 		}
-		if at.Sub(granted) > lease+patience {
-			c.t.Fatalf("%s does not hand the key on: %v", r.name, m)
+		if at.Sub(granted) > lease+waitTimeout {
+			c.t.Fatalf("%s grants no takeover long after the lease expired: %v", r.name, m)
 		}
 		<-ticker.C
 	}

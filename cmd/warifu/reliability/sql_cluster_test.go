@@ -30,44 +30,44 @@ import (
 
 const (
 	replicaCount = 3
-	lookPause    = 5 * time.Millisecond // between two looks at something that is waited for
-	// tripFaultShare of the trips through a proxy fail in one way or another.
-	tripFaultShare = 0.04
+	pollInterval = 5 * time.Millisecond
+	// roundTripFaultShare is the fraction of database round trips that a proxy fails.
+	roundTripFaultShare = 0.04
 )
 
-// tripFaults are what befalls trips at any time. Most of them hide that the trip
-// was written.
-var tripFaults = []mitm.Fault{
+// roundTripFaults are the ways in which a proxy fails a round trip. Most of them hide
+// that the write was committed.
+var roundTripFaults = []mitm.Fault{
 	{Kind: mitm.Refuse, Code: "40001"}, {Kind: mitm.DropBefore}, {Kind: mitm.DropAfter}, {Kind: mitm.DropMidRow},
-	// An applied trip that is answered with 40001 is left to the matrix of faults of
-	// the store, where nobody acts meanwhile: supported databases keep to its word.
+	// Supported databases never return 40001 for a committed write. The store's own fault
+	// tests cover that case, without concurrent clients.
 	{Kind: mitm.Lose, Code: "40003"}, {Kind: mitm.LoseAtSync, Code: "40003"},
 }
 
 // cluster is a database and the servers that share it.
 type cluster struct {
-	t        *testing.T
-	database *pgtest.Server
-	url      string // of the database itself, past all proxies
-	replicas []*replica
-	runs     int         // of servers, so far
-	calm     atomic.Bool // trips through proxies do not fail any more
+	t         *testing.T
+	database  *pgtest.Server
+	url       string // of the database itself, without a proxy
+	replicas  []*replica
+	runs      int         // the number of server processes started so far
+	faultsOff atomic.Bool // if set, the proxies stop injecting faults
 }
 
-// replica is a server that is replaced by another run of it when it dies.
+// replica is a server whose process is replaced when it dies.
 type replica struct {
 	*host
-	seat
-	name    string      // as the database knows it
+	serverSlot
+	name    string      // its application_name in the database
 	proxy   *mitm.Proxy // nil: it reaches the database directly
 	process *process
-	address atomic.Pointer[string] // of the run of the moment
+	address atomic.Pointer[string] // of the current process
 	network *http.Transport
 	sdk     *warifu.Client
 }
 
-// newCluster starts a database that keeps what it acknowledged, and servers on
-// it: the first directly, the others behind proxies.
+// newCluster starts a durable database and its servers. The first server connects
+// directly, and the others through proxies that inject faults.
 func newCluster(t *testing.T, rng *rand.Rand) *cluster {
 	t.Helper()
 	c := newDatabase(t)
@@ -75,13 +75,13 @@ func newCluster(t *testing.T, rng *rand.Rand) *cluster {
 	for i := range replicaCount {
 		r, store := &replica{name: fmt.Sprint("replica-", i)}, c.url
 		if i > 0 {
-			r.proxy = c.newProxy(fork(rng))
+			r.proxy = c.newProxy(forkRandom(rng))
 			var err error
 			if store, err = r.proxy.URL(c.url); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.host = hostOn(t, key, named(t, store, r.name))
+		r.host = newHostWithStore(t, key, withApplicationName(t, store, r.name))
 		r.connect()
 		c.start(r)
 		c.replicas = append(c.replicas, r)
@@ -89,15 +89,15 @@ func newCluster(t *testing.T, rng *rand.Rand) *cluster {
 	return c
 }
 
-// newDatabase is a cluster without servers.
+// newDatabase returns a cluster with the current schema and no servers.
 func newDatabase(t *testing.T) *cluster {
 	t.Helper()
 	c := newEmptyDatabase(t)
-	c.migrate(program)
+	c.migrate(currentProgram)
 	return c
 }
 
-// newEmptyDatabase has no schema either.
+// newEmptyDatabase returns a cluster with no schema and no servers.
 func newEmptyDatabase(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, database: testdb.Private(t, pgtest.Config{Durable: true})}
@@ -108,14 +108,14 @@ func newEmptyDatabase(t *testing.T) *cluster {
 	return c
 }
 
-// migrate brings the schema up to a program.
+// migrate runs the given binary's schema migrations.
 func (c *cluster) migrate(program string) {
 	c.t.Helper()
 	newTerminal(c.t, program).run("migrate", "up", "--store", c.url)
 }
 
-// named has the database know whose connections these are.
-func named(t *testing.T, store, name string) string {
+// withApplicationName returns a store URL whose connections the database shows under name.
+func withApplicationName(t *testing.T, store, name string) string {
 	t.Helper()
 	u, err := url.Parse(store)
 	if err != nil {
@@ -133,10 +133,10 @@ func (c *cluster) newProxy(rng *rand.Rand) *mitm.Proxy {
 	p, err := mitm.New(mitm.Config{Upstream: c.database.Addr(), Decide: func(mitm.Trip) mitm.Fault {
 		mu.Lock()
 		defer mu.Unlock()
-		if c.calm.Load() || rng.Float64() >= tripFaultShare {
+		if c.faultsOff.Load() || rng.Float64() >= roundTripFaultShare {
 			return mitm.Fault{}
 		}
-		return tripFaults[rng.IntN(len(tripFaults))]
+		return roundTripFaults[rng.IntN(len(roundTripFaults))]
 	}})
 	if err != nil {
 		c.t.Fatal(err)
@@ -152,18 +152,18 @@ func (c *cluster) newProxy(rng *rand.Rand) *mitm.Proxy {
 	return p
 }
 
-// connect makes the replica's clients, which outlive its runs: all of these
-// have one name, as behind a load balancer.
+// connect creates the replica's clients. They always dial its current process, as a load
+// balancer would.
 func (r *replica) connect() {
 	r.t.Helper()
 	const base = "http://127.0.0.1"
-	r.network = newNetwork()
+	r.network = newHTTPTransport()
 	r.network.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		var d net.Dialer
 		return d.DialContext(ctx, network, *r.address.Load())
 	}
 	r.t.Cleanup(r.network.CloseIdleConnections)
-	raw := connecthttp.NewTransport(&http.Client{Transport: bearer{r.key, r.network}}, base, connecthttp.WithCompressors())
+	raw := connecthttp.NewTransport(&http.Client{Transport: bearerTransport{r.key, r.network}}, base, connecthttp.WithCompressors())
 	r.client = warifuv1connect.NewClaimServiceClient(connect.NewClient(raw))
 	var err error
 	r.sdk, err = warifu.New(base, warifu.WithAPIKey(r.key), warifu.WithHTTPClient(&http.Client{Transport: r.network}))
@@ -177,7 +177,7 @@ func (r *replica) connect() {
 	})
 }
 
-// start starts a run of a replica and waits until it is ready.
+// start starts a process for the replica and waits until it is ready.
 func (c *cluster) start(r *replica) {
 	c.t.Helper()
 	r.process = r.host.start()
@@ -187,8 +187,7 @@ func (c *cluster) start(r *replica) {
 	c.runs++
 }
 
-// kill is kill -9 of a replica. When it returns, also what it had sent to the
-// database has happened or never will.
+// kill sends SIGKILL to the replica's process and waits for it to exit.
 func (c *cluster) kill(r *replica) {
 	c.t.Helper()
 	r.process.mustKill()
@@ -199,22 +198,22 @@ func (c *cluster) kill(r *replica) {
 func (c *cluster) mustRecover(what string, which ...*replica) {
 	c.t.Helper()
 	for _, r := range which {
-		if !r.grants() {
-			c.t.Errorf("%s: %s grants no claim\n%s", what, r.name, r.process.Tail())
+		if !r.awaitGrant() {
+			c.t.Errorf("%s: %s granted no claim in time\n%s", what, r.name, r.process.Tail())
 		}
 		if r.process.Exited() {
-			c.t.Errorf("%s: %s ended by itself\n%s", what, r.name, r.process.Tail())
+			c.t.Errorf("%s: %s exited unexpectedly\n%s", what, r.name, r.process.Tail())
 		}
 	}
 	c.t.Logf("%s: recovered", what)
 }
 
-// grants sends claims until one is granted or the wait times out.
-func (r *replica) grants() bool {
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+// awaitGrant sends claims until one is granted, and returns false on a timeout.
+func (r *replica) awaitGrant() bool {
+	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
 	return poll.UntilTrue(ctx, func() bool {
-		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrant, event: uuid.NewString(), attempt: uuid.NewString()})
+		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrantConsumer, event: uuid.NewString(), attempt: uuid.NewString()})
 		if err != nil {
 			r.t.Error(err)
 		}
@@ -222,10 +221,10 @@ func (r *replica) grants() bool {
 	}) == nil
 }
 
-// backends counts the connections that the database has from each server.
-func (c *cluster) backends() map[string]int {
+// connectionCounts returns the number of database connections of each server.
+func (c *cluster) connectionCounts() map[string]int {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, c.url)
 	if err != nil {
@@ -243,11 +242,11 @@ func (c *cluster) backends() map[string]int {
 	return counts
 }
 
-// await looks until the counts are as they have to be.
-func (c *cluster) await(what string, ok func(map[string]int) bool) {
+// awaitConnections polls until the connection counts satisfy ok.
+func (c *cluster) awaitConnections(what string, ok func(map[string]int) bool) {
 	c.t.Helper()
 	poll.EventuallyNoError(c.t, "the connections "+what, func() error {
-		if counts := c.backends(); !ok(counts) {
+		if counts := c.connectionCounts(); !ok(counts) {
 			return fmt.Errorf("the database has %v", counts)
 		}
 		return nil
@@ -257,7 +256,7 @@ func (c *cluster) await(what string, ok func(map[string]int) bool) {
 // mustAnswer resends one call of a burst until it is answered, as a client
 // would. A server that has leaked its connections never answers.
 func (c *cluster) mustAnswer(r *replica, o op) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	for {
 		got, err := send(ctx, r.client, o)
@@ -265,10 +264,10 @@ func (c *cluster) mustAnswer(r *replica, o op) {
 		case err == nil && (got.verdict == "GRANTED" || got.verdict == "ABSENT"):
 			return
 		case err == nil && (got.verdict == notApplied || got.verdict == unknown) && ctx.Err() == nil:
-			time.Sleep(10 * lookPause) // a busy loop would starve the proxies in this process
+			time.Sleep(10 * pollInterval) // a busy loop would starve the proxies in this process
 			continue
 		}
-		c.t.Errorf("%s, one of a crowd: %v: %+v %v\n%s", r.name, o, got, err, r.process.Tail())
+		c.t.Errorf("%s: %v in a burst got %+v, %v; want GRANTED or ABSENT\n%s", r.name, o, got, err, r.process.Tail())
 		return
 	}
 }
@@ -276,23 +275,23 @@ func (c *cluster) mustAnswer(r *replica, o op) {
 // connsOfReplica is what a server's pools allow by default: traffic, sweeps, readiness and activity.
 const connsOfReplica = sqlstore.ConnsDefault + sqlstore.SweepConnsDefault + 1 + 2
 
-// mustHaveRoom fails the test where a server cannot answer many at once, or has
-// more connections than it may have.
-func (c *cluster) mustHaveRoom() {
+// requireNoConnectionLeak checks that each server handles a burst of calls, and stays
+// within its connection limit.
+func (c *cluster) requireNoConnectionLeak() {
 	c.t.Helper()
-	const crowd = 64
+	const burstSize = 64
 	var all sync.WaitGroup
 	for _, r := range c.replicas {
-		for _, k := range []kind{claimCall, lookupCall} {
-			for range crowd {
+		for _, k := range []opKind{claimCall, lookupCall} {
+			for range burstSize {
 				all.Go(func() {
-					c.mustAnswer(r, op{kind: k, consumer: hold, event: uuid.NewString(), attempt: uuid.NewString()})
+					c.mustAnswer(r, op{kind: k, consumer: holdConsumer, event: uuid.NewString(), attempt: uuid.NewString()})
 				})
 			}
 		}
 	}
 	all.Wait()
-	c.await("after a burst", func(counts map[string]int) bool {
+	c.awaitConnections("after a burst", func(counts map[string]int) bool {
 		for _, r := range c.replicas {
 			if n := counts[r.name]; n < 1 || n > connsOfReplica {
 				return false
@@ -300,5 +299,5 @@ func (c *cluster) mustHaveRoom() {
 		}
 		return true
 	})
-	c.t.Logf("connections: %v, at most %d each", c.backends(), connsOfReplica)
+	c.t.Logf("connections: %v, at most %d each", c.connectionCounts(), connsOfReplica)
 }

@@ -29,6 +29,7 @@ type testEvent struct {
 
 func datedEvent(id string) testEvent { return testEvent{"orders", id, timestamppb.Now()} }
 
+// as returns the same event under another consumer name.
 func (e testEvent) as(consumer string) testEvent {
 	e.consumer = consumer
 	return e
@@ -43,8 +44,8 @@ func (e testEvent) newClaim() *warifuv1.ClaimRequest {
 }
 
 // decide resends a claim while the server recovers. It returns the decision, or the reason of any other error.
-func (m *team) decide(ctx context.Context, claim *warifuv1.ClaimRequest) (verdict string, fence int64) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (m *tenantClient) decide(ctx context.Context, claim *warifuv1.ClaimRequest) (verdict string, fence int64) {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	var res *warifuv1.ClaimResponse
 	var err error
@@ -54,15 +55,15 @@ func (m *team) decide(ctx context.Context, claim *warifuv1.ClaimRequest) (verdic
 	})
 	switch {
 	case err == nil:
-		return word(res.GetDecision(), "DECISION_"), res.GetGrant().GetFence()
+		return enumName(res.GetDecision(), "DECISION_"), res.GetGrant().GetFence()
 	case timeout != nil, reasonOf(err) == warifuv1.Reason_REASON_UNSPECIFIED:
 		return err.Error(), 0
 	}
-	return word(reasonOf(err), "REASON_"), 0
+	return enumName(reasonOf(err), "REASON_"), 0
 }
 
 // wantDecision delivers an event, and expects one of the given verdicts.
-func (m *team) wantDecision(when string, e testEvent, want ...string) {
+func (m *tenantClient) wantDecision(when string, e testEvent, want ...string) {
 	m.t.Helper()
 	if got, _ := m.decide(m.t.Context(), e.newClaim()); !slices.Contains(want, got) {
 		m.t.Errorf("%s: %s/%s got %s, want one of %v", when, e.consumer, e.id, got, want)
@@ -70,7 +71,7 @@ func (m *team) wantDecision(when string, e testEvent, want ...string) {
 }
 
 // mustGrant returns a granted attempt. It waits for an earlier lease to expire.
-func (m *team) mustGrant(e testEvent, lease time.Duration) op {
+func (m *tenantClient) mustGrant(e testEvent, lease time.Duration) op {
 	m.t.Helper()
 	claim := e.newClaim()
 	claim.Lease = durationpb.New(lease)
@@ -87,7 +88,7 @@ func (m *team) mustGrant(e testEvent, lease time.Duration) op {
 }
 
 // mustRun claims and completes an event.
-func (m *team) mustRun(e testEvent) {
+func (m *tenantClient) mustRun(e testEvent) {
 	m.t.Helper()
 	noError(m.t, m.complete(m.mustGrant(e, leaseLength)))
 }
@@ -96,7 +97,7 @@ func (m *team) mustRun(e testEvent) {
 // socket. A paused server meets that request as it wakes. wait returns when send has.
 func sendInBackground(t *testing.T, send func(context.Context)) (wait func()) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	written := make(chan struct{})
 	markWritten := sync.OnceFunc(func() { close(written) })
 	trace := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { markWritten() }}

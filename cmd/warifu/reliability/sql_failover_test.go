@@ -20,33 +20,36 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// replicatedSite is two servers on a PostgreSQL primary with one standby.
-type replicatedSite struct {
-	*site
+// replicatedInstallation is two servers on a PostgreSQL primary with one standby.
+type replicatedInstallation struct {
+	*installation
 	primary, standby *pgtest.Server
 	pooler           *pgtest.Pooler // nil: the store's URL names both hosts
 	servers          []*process
-	clients          []*team // one for each server
+	clients          []*tenantClient // one for each server
 }
 
-func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedSite {
+// newReplicatedInstallation starts the servers and creates the tenant acme. With pooled, they connect
+// through PgBouncer. With onHistoryLoss "mark", a server that detects lost commits sets a restore mark,
+// which refuses earlier events as RESTORED. With "alert" it only reports the loss.
+func newReplicatedInstallation(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedInstallation {
 	t.Helper()
-	keep := func(c io.Closer, err error) {
+	closeAtEnd := func(c io.Closer, err error) {
 		noError(t, err)
 		t.Cleanup(func() { noError(t, c.Close()) })
 	}
 	db := newEmptyDatabase(t)
-	r := &replicatedSite{primary: db.database}
+	r := &replicatedInstallation{primary: db.database}
 	var err error
 	r.standby, err = r.primary.NewStandby(t.Context())
-	keep(r.standby, err)
+	closeAtEnd(r.standby, err)
 	url := strings.Replace(db.url, r.primary.Addr(), r.standby.Addr()+","+r.primary.Addr(), 1)
 	if pooled {
 		r.pooler, err = r.primary.NewPooler(t.Context())
-		keep(r.pooler, err)
+		closeAtEnd(r.pooler, err)
 		url = r.pooler.URL(db.url)
 	}
-	r.site = newSite(t, url, 2)
+	r.installation = newInstallation(t, url, 2)
 	for _, h := range r.hosts {
 		h.set("store_conns", "6")
 		h.set("on_history_loss", onHistoryLoss)
@@ -55,40 +58,40 @@ func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string, configur
 		}
 	}
 	r.run("migrate", "up", "--store", url)
-	r.servers = r.open()
+	r.servers = r.bootstrapAndStart()
 	r.change("tenants", "create", "acme")
-	r.clients = r.clientsWith(r.key("create", "--tenant", "acme", "--scope", "claim"))
+	r.clients = r.clientsWith(r.issueKey("create", "--tenant", "acme", "--scope", "claim"))
 	return r
 }
 
 // clientsWith returns a client for each server once that accepts the key.
-func (r *replicatedSite) clientsWith(key made) (clients []*team) {
+func (r *replicatedInstallation) clientsWith(key createdKey) (clients []*tenantClient) {
 	for _, p := range r.servers {
-		clients = append(clients, p.team(keyOf(key.Secret)))
+		clients = append(clients, p.clientWithKey(newKeyRef(key.Secret)))
 	}
 	awaitGrants(clients)
 	return clients
 }
 
 // awaitGrants waits for a registry change to reach each client's server.
-func awaitGrants(clients []*team) {
+func awaitGrants(clients []*tenantClient) {
 	for _, c := range clients {
-		poll.Eventually(c.t, "a new event is granted", func() bool { _, err := c.claim("orders"); return err == nil })
+		poll.Eventually(c.t, "a new event is granted", func() bool { _, err := c.claimNew("orders"); return err == nil })
 	}
 }
 
 // failOver replaces the primary with the stopped standby.
-func (r *replicatedSite) failOver() {
+func (r *replicatedInstallation) failOver() {
 	noError(r.t, errors.Join(r.primary.Kill(), r.standby.Start(), r.standby.Promote(r.t.Context())))
 	if r.pooler != nil {
 		noError(r.t, r.pooler.Redirect(r.t.Context(), r.standby))
 	}
 }
 
-// ackLedger records what clients were told, independently of the database.
+// ackLedger records the responses that clients got, independently of the database.
 type ackLedger struct {
 	t       *testing.T
-	clients []*team
+	clients []*tenantClient
 	// repeatedTimeouts counts the unknown outcomes of operations that already had one.
 	repeatedTimeouts, completions atomic.Int64
 	results                       sync.Map // event ID to acknowledged result
@@ -96,7 +99,7 @@ type ackLedger struct {
 
 // resend sends o to the servers in turn until one decides.
 func (l *ackLedger) resend(ctx context.Context, o op) reply {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	ctx, cancel := context.WithTimeout(ctx, 2*waitTimeout)
 	defer cancel()
 	timedOut := false
 	for n := int(o.attempt[0]); ctx.Err() == nil; n++ {
@@ -112,7 +115,7 @@ func (l *ackLedger) resend(ctx context.Context, o op) reply {
 		case got.verdict != notApplied:
 			return got
 		}
-		time.Sleep(10 * lookPause)
+		time.Sleep(10 * pollInterval)
 	}
 	return reply{verdict: unknown}
 }
@@ -152,12 +155,14 @@ func (l *ackLedger) complete(ctx context.Context, o op) {
 	l.completions.Add(1)
 }
 
-func TestSynchronousFailoverUnderLoad(t *testing.T) {
+// The synchronous standby goes down twice under load, which blocks commits. The first time it
+// restarts, and the second time it replaces the primary.
+func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 	t.Parallel()
 	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, pooled, "mark")
+			r := newReplicatedInstallation(t, pooled, "mark")
 			noError(t, r.primary.RequireStandby(t.Context()))
 			r.run("doctor", "--store", r.store)
 
@@ -178,7 +183,7 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 				poll.Eventually(t, what, func() bool { return counter.Load() >= until || t.Failed() })
 			}
 			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
-				advance("events complete", &l.completions, times(100))
+				advance("events complete", &l.completions, soakScaled(100))
 				// The workers may all be at redeliveries, which only read and so have no unknown
 				// outcome. A completion always writes, even while the circuit breaker is open.
 				granted := l.begin(t.Context())
@@ -187,7 +192,7 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 				advance("a resend times out too", &l.repeatedTimeouts, 1)
 				repair()
 			}
-			advance("events complete on the new primary", &l.completions, times(100))
+			advance("events complete on the new primary", &l.completions, soakScaled(100))
 			stop.Store(true)
 			load.Wait()
 
@@ -205,16 +210,18 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 	}
 }
 
-func TestLossyFailover(t *testing.T) {
+// The standby misses 50 completions and a key revocation, and is then promoted. Under the policy
+// "mark", the lost events must also be refused until an operator accepts the loss.
+func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []string{"alert", "mark"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, policy == "mark", policy)
-			leaked := r.key("create", "--tenant", "acme", "--scope", "claim")
+			r := newReplicatedInstallation(t, policy == "mark", policy)
+			leaked := r.issueKey("create", "--tenant", "acme", "--scope", "claim")
 			revoked := r.clientsWith(leaked)
-			rejected := func(c *team) bool {
-				_, err := c.claim("orders")
+			rejected := func(c *tenantClient) bool {
+				_, err := c.claimNew("orders")
 				return connect.CodeOf(err) == connect.CodeUnauthenticated
 			}
 			noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
@@ -237,7 +244,7 @@ func TestLossyFailover(t *testing.T) {
 					return strings.Contains(m, "\nwarifu_history_lost_total 1\n") && !strings.Contains(m, "\nwarifu_registry_restored_total 0\n")
 				})
 				if !rejected(revoked[i]) {
-					t.Errorf("server %d forgot the revocation", i)
+					t.Errorf("server %d accepts the revoked key after the failover", i)
 				}
 			}
 			var findings string
@@ -248,7 +255,7 @@ func TestLossyFailover(t *testing.T) {
 			if strings.Count(findings, "history_lost") != 1 || !strings.Contains(findings, `from`) || !strings.Contains(findings, `until`) {
 				t.Errorf("want one finding with the interval: %s", findings)
 			}
-			newTerminal(t, program).mustFail("new_timeline", "doctor", "--store", r.store)
+			newTerminal(t, currentProgram).mustFail("new_timeline", "doctor", "--store", r.store)
 			if policy == "mark" {
 				r.change("restore", "accept")
 				awaitGrants(r.clients)
@@ -267,7 +274,7 @@ func (l *ackLedger) wantRestored() {
 			poll.Eventually(l.t, fmt.Sprint(o, " is refused as RESTORED"), func() bool {
 				res, err := c.Claim(l.t.Context(), o.claim())
 				if err == nil {
-					l.t.Fatalf("a lost event got %v", res)
+					l.t.Fatalf("a lost event got %v, want RESTORED", res)
 				}
 				return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
 			})
@@ -275,10 +282,10 @@ func (l *ackLedger) wantRestored() {
 	}
 }
 
-// The frozen server's own commits all survive, so only the other server's mark tells it of the loss.
+// The frozen server's own commits all survive, so it learns of the loss only from the other's mark.
 func TestServerThatMissedALossGrantsNoLostEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
+	r := newReplicatedInstallation(t, false, "mark")
 	r.servers[1].MustSignal(t, syscall.SIGSTOP)
 	noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
 	noError(t, r.standby.Kill())

@@ -18,7 +18,7 @@ const (
 // holdLock runs statement in a transaction, which lasts until unlock or the end of the test.
 func holdLock(t *testing.T, store, statement string) (unlock func()) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, store)
 	noError(t, err)
@@ -33,7 +33,7 @@ func (p *process) pause()  { p.MustSignal(p.t, syscall.SIGSTOP) }
 func (p *process) resume() { p.MustSignal(p.t, syscall.SIGCONT) }
 
 // primaryURL names the store on the current primary.
-func (r *replicatedSite) primaryURL() string {
+func (r *replicatedInstallation) primaryURL() string {
 	separator := "?"
 	if strings.Contains(r.store, "?") {
 		separator = "&"
@@ -42,21 +42,21 @@ func (r *replicatedSite) primaryURL() string {
 }
 
 // startLag makes the standby keep all earlier commits, and miss all later ones.
-func (r *replicatedSite) startLag() {
+func (r *replicatedInstallation) startLag() {
 	noError(r.t, r.standby.CatchUp(r.t.Context(), r.primary))
 	noError(r.t, r.standby.StopReplication(r.t.Context()))
 }
 
 // promote crashes the primary unless it has stopped, and swaps the roles of the two databases.
-func (r *replicatedSite) promote() {
+func (r *replicatedInstallation) promote() {
 	noError(r.t, r.primary.Kill())
 	noError(r.t, r.standby.Promote(r.t.Context()))
 	r.primary, r.standby = r.standby, r.primary
 }
 
 // revision returns the registry's revision on the current primary.
-func (r *replicatedSite) revision() (revision int64) {
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+func (r *replicatedInstallation) revision() (revision int64) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, r.primaryURL())
 	noError(r.t, err)

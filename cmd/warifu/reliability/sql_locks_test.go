@@ -11,15 +11,15 @@ import (
 
 func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, newDatabase(t).url, 1)
-	server := s.open()[0]
-	tenant := func(name string) *team {
+	s := newInstallation(t, newDatabase(t).url, 1)
+	server := s.bootstrapAndStart()[0]
+	tenant := func(name string) *tenantClient {
 		s.change("tenants", "create", name)
-		return server.team(keyOf(s.key("create", "--tenant", name, "--scope", "claim").Secret))
+		return server.clientWithKey(newKeyRef(s.issueKey("create", "--tenant", name, "--scope", "claim").Secret))
 	}
 	locked, other := tenant("acme"), tenant("globex")
 	s.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
-	o, err := locked.claim("orders")
+	o, err := locked.claimNew("orders")
 	noError(t, err)
 	o.kind = releaseCall // so that a claim has to write the row
 	_, err = send(t.Context(), locked, o)
@@ -31,7 +31,7 @@ func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 	_, err = holder.Exec(t.Context(), "BEGIN; SELECT FROM claims FOR UPDATE")
 	noError(t, err)
 
-	neighbours := newCrew("orders", other)
+	otherLoad := startLoad("orders", other)
 	for range 10 {
 		_, claimErr := locked.Claim(t.Context(), newAttempt(o.event).claim())
 		for _, err := range []error{claimErr, locked.complete(o)} {
@@ -39,10 +39,10 @@ func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 				t.Errorf("the locked key: got %v, want OVERLOADED", err)
 			}
 		}
-		neighbours.task(t)
+		otherLoad.awaitProgress(t)
 	}
-	if err := neighbours.end(); err != nil {
-		t.Errorf("the other tenant: %v", err)
+	if err := otherLoad.stop(); err != nil {
+		t.Errorf("a call of the other tenant failed: %v", err)
 	}
 	_, err = holder.Exec(t.Context(), "ROLLBACK")
 	noError(t, err)

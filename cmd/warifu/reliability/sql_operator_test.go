@@ -24,12 +24,12 @@ type operator struct {
 	tenants  warifuv1connect.TenantAdminServiceClient
 }
 
-func (s *site) operatorAt(p *process) *operator {
-	network := newNetwork()
+func (s *installation) operatorAt(p *process) *operator {
+	network := newHTTPTransport()
 	s.t.Cleanup(network.CloseIdleConnections)
-	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: bearer{s.adminKey, network}}, p.url))
+	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: bearerTransport{s.adminKey, network}}, p.url))
 	o := &operator{
-		terminal: newTerminal(s.t, program),
+		terminal: newTerminal(s.t, currentProgram),
 		platform: warifuv1connect.NewPlatformAdminServiceClient(client),
 		tenants:  warifuv1connect.NewTenantAdminServiceClient(client),
 	}
@@ -37,10 +37,10 @@ func (s *site) operatorAt(p *process) *operator {
 	return o
 }
 
-// within retries check for as long as another process may need.
-func (o *operator) within(what string, check func(context.Context) error) {
+// eventually retries check until it succeeds, and fails the test on a timeout.
+func (o *operator) eventually(what string, check func(context.Context) error) {
 	o.t.Helper()
-	ctx, cancel := context.WithTimeout(o.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(o.t.Context(), waitTimeout)
 	defer cancel()
 	if err := poll.Until(ctx, func() error { return check(ctx) }); err != nil {
 		o.t.Fatalf("waiting for %s: %v", what, err)
@@ -56,21 +56,22 @@ func (o *operator) tryChange(args ...string) error {
 	return nil
 }
 
-// insist repeats a command until it succeeds, because a server may be recovering from a fault.
-func (o *operator) insist(args ...string) {
+// changeWithRetry repeats a command until it succeeds, because a server may be recovering from a fault.
+func (o *operator) changeWithRetry(args ...string) {
 	o.t.Helper()
-	o.within("a change", func(context.Context) error { return o.tryChange(args...) })
+	o.eventually("a change", func(context.Context) error { return o.tryChange(args...) })
 }
 
-func (o *operator) accept() {
+// acceptMark accepts the loss, so that events from before the restore mark get TOO_OLD.
+func (o *operator) acceptMark() {
 	o.t.Helper()
-	o.insist("restore", "accept", "--skew", acceptSkew.String())
+	o.changeWithRetry("restore", "accept", "--skew", acceptSkew.String())
 }
 
 // changeRegistry raises the registry's revision by creating a key, and returns its secret.
 func (o *operator) changeRegistry() (secret string) {
 	o.t.Helper()
-	o.within("a new key", func(ctx context.Context) error {
+	o.eventually("a new key", func(ctx context.Context) error {
 		res, err := o.tenants.CreateKey(ctx, &warifuv1.CreateKeyRequest{
 			Tenant: "acme", Scopes: []string{"claim"}, Change: &warifuv1.Change{Reason: "a test"},
 		})
@@ -80,10 +81,10 @@ func (o *operator) changeRegistry() (secret string) {
 	return secret
 }
 
-// mark returns the stored restore mark, or nil.
-func (o *operator) mark() (mark *warifuv1.Restore) {
+// restoreMark returns the stored restore mark, or nil.
+func (o *operator) restoreMark() (mark *warifuv1.Restore) {
 	o.t.Helper()
-	o.within("the restore mark", func(ctx context.Context) error {
+	o.eventually("the restore mark", func(ctx context.Context) error {
 		res, err := o.platform.GetRestore(ctx, &warifuv1.GetRestoreRequest{})
 		mark = res.GetRestore()
 		return err
@@ -94,8 +95,8 @@ func (o *operator) mark() (mark *warifuv1.Restore) {
 // awaitOpenMark returns the mark once a server has set it.
 func (o *operator) awaitOpenMark() (mark *warifuv1.Restore) {
 	o.t.Helper()
-	o.within("an open mark", func(context.Context) error {
-		mark = o.mark()
+	o.eventually("an open mark", func(context.Context) error {
+		mark = o.restoreMark()
 		if !isOpen(mark) {
 			return fmt.Errorf("missing-mark: the mark is {%v}", mark)
 		}
@@ -111,7 +112,7 @@ func isOpen(mark *warifuv1.Restore) bool {
 // lossFindings returns the history_lost findings.
 func (o *operator) lossFindings() (findings []*warifuv1.Finding) {
 	o.t.Helper()
-	o.within("the findings", func(ctx context.Context) error {
+	o.eventually("the findings", func(ctx context.Context) error {
 		res, err := o.tenants.ListFindings(ctx, &warifuv1.ListFindingsRequest{Kind: "history_lost", PageSize: 500})
 		findings = res.GetFindings()
 		return err

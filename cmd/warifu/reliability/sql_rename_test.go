@@ -5,9 +5,11 @@ import (
 	"testing"
 )
 
+// A rename makes the new name an alias of the consumer. If a failover lost the alias, "sales" would
+// be a new consumer with no records, and completed events would run again.
 func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
+	r := newReplicatedInstallation(t, false, "mark")
 	admin := r.operatorAt(r.servers[0])
 	admin.change("consumers", "put", "orders", "--tenant", "acme")
 	// An accepted mark does not cover an undated event, so only its record protects it.
@@ -30,22 +32,24 @@ func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	r.promote()
 	admin.awaitOpenMark()
 	redeliver("under the open mark", "DUPLICATE", "RESTORED")
-	admin.accept()
+	admin.acceptMark()
 	awaitGrants(r.clients)
 	redeliver("after the acceptance", "DUPLICATE")
 
 	// A server that starts later has only the database's copy of the alias.
-	started := r.hosts[1].start().team(r.clients[0].key)
+	started := r.hosts[1].start().clientWithKey(r.clients[0].key)
 	started.wantDecision("on a new server", undated.as("sales"), "DUPLICATE")
 }
 
+// A paused server misses the rename of "orders" to "sales". Its cache may still hold an earlier
+// consumer "sales", which has since been deleted.
 func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 	t.Parallel()
 	for name, declared := range map[string]bool{"the server missed the deletion": true, "the server loaded the deletion": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, newDatabase(t).url, 2)
-			servers := s.open()
+			s := newInstallation(t, newDatabase(t).url, 2)
+			servers := s.bootstrapAndStart()
 			admin := s.operatorAt(servers[0])
 			admin.change("tenants", "create", "acme")
 			admin.change("consumers", "put", "orders", "--tenant", "acme")
@@ -55,8 +59,8 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 				deleteName()
 			}
 			// A server that accepts this key has loaded all earlier changes.
-			stale := servers[1].team(keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret))
-			awaitGrants([]*team{stale})
+			stale := servers[1].clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret))
+			awaitGrants([]*tenantClient{stale})
 			done := datedEvent("done")
 			stale.mustRun(done)
 
@@ -64,7 +68,7 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 			if declared {
 				deleteName()
 			}
-			admin.insist("consumers", "rename", "orders", "sales", "--tenant", "acme")
+			admin.changeWithRetry("consumers", "rename", "orders", "sales", "--tenant", "acme")
 			// Several claims race with the reload that the server starts as it wakes.
 			var waits []func()
 			for range 8 {

@@ -9,22 +9,24 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// pg_restore rolls the database back past ten completions, while the server is running or stopped.
+// The server must set a restore mark, which refuses those events as RESTORED, and doctor must fail.
 func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 	t.Parallel()
 	for name, stopped := range map[string]bool{"running": false, "stopped": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := newEmptyDatabase(t)
-			db.migrate(program)
-			s := newSite(t, db.url, 1)
+			db.migrate(currentProgram)
+			s := newInstallation(t, db.url, 1)
 			h := s.hosts[0]
 			h.set("on_history_loss", "mark")
-			server := s.open()[0]
+			server := s.bootstrapAndStart()[0]
 			s.change("tenants", "create", "acme")
-			key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
-			l := &ackLedger{t: t, clients: []*team{server.team(key)}}
+			key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+			l := &ackLedger{t: t, clients: []*tenantClient{server.clientWithKey(key)}}
 			awaitGrants(l.clients)
-			wantDoctorFails := func() { newTerminal(t, program).mustFail("runbook", "doctor", "--store", db.url) }
+			wantDoctorFails := func() { newTerminal(t, currentProgram).mustFail("runbook", "doctor", "--store", db.url) }
 
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
@@ -43,7 +45,7 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			})
 			if stopped {
 				wantDoctorFails()
-				l.clients[0] = h.start().team(key)
+				l.clients[0] = h.start().clientWithKey(key)
 			}
 			l.wantRestored()
 			wantDoctorFails()
@@ -51,17 +53,19 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 	}
 }
 
+// The dump lacks nothing, but the server cannot know that, so it sets a restore mark. An event from
+// before the restore gets RESTORED until an operator withdraws the mark.
 func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	t.Parallel()
 	db := newEmptyDatabase(t)
-	db.migrate(program)
-	s := newSite(t, db.url, 1)
+	db.migrate(currentProgram)
+	s := newInstallation(t, db.url, 1)
 	s.hosts[0].set("on_history_loss", "mark")
-	server := s.open()[0]
+	server := s.bootstrapAndStart()[0]
 	s.change("tenants", "create", "acme")
-	key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
-	client := server.team(key)
-	awaitGrants([]*team{client})
+	key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	client := server.clientWithKey(key)
+	awaitGrants([]*tenantClient{client})
 	queued := newAttempt("queued").claim()
 	queued.EventTime = timestamppb.Now()
 	dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
@@ -74,7 +78,7 @@ func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	poll.Eventually(t, "the event waits", func() bool {
 		res, err := client.Claim(t.Context(), queued)
 		if err == nil {
-			t.Fatalf("got %v", res)
+			t.Fatalf("an event from before the restore got %v, want RESTORED", res)
 		}
 		return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
 	})

@@ -10,9 +10,12 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// A server reloads the registry when its revision number changes. A failover that loses commits
+// rolls that number back, so later changes can reach the same number with different contents.
+
 // failOverDuringPause loses registry changes that the second server has cached, while that server is
 // paused. It calls onNewPrimary, and resumes the server when the registry is back at the cached revision.
-func (r *replicatedSite) failOverDuringPause(duringLag, onNewPrimary func(*operator)) {
+func (r *replicatedInstallation) failOverDuringPause(duringLag, onNewPrimary func(*operator)) {
 	// The new primary makes fewer changes than this by itself and in onNewPrimary.
 	const lostChanges = 12
 	admin, paused := r.operatorAt(r.servers[0]), r.servers[1]
@@ -22,7 +25,7 @@ func (r *replicatedSite) failOverDuringPause(duringLag, onNewPrimary func(*opera
 	for range lostChanges {
 		newest = admin.changeRegistry()
 	}
-	awaitGrants([]*team{paused.team(keyOf(newest))})
+	awaitGrants([]*tenantClient{paused.clientWithKey(newKeyRef(newest))})
 	// A server saves its usage counters every five seconds. If it did so as it woke, it would raise the
 	// revision and reload. It loads once a second.
 	const settlingLoads = 7
@@ -44,9 +47,10 @@ func (r *replicatedSite) failOverDuringPause(duringLag, onNewPrimary func(*opera
 
 const directoryLoadsMetric = "warifu_directory_loads_total"
 
+// The restore mark refuses events that the failover may have lost, as RESTORED.
 func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
+	r := newReplicatedInstallation(t, false, "mark")
 	lost := datedEvent("lost")
 	r.failOverDuringPause(
 		func(*operator) { r.clients[1].mustRun(lost) },
@@ -57,12 +61,12 @@ func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
 
 func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
-	created := r.key("create", "--tenant", "acme", "--scope", "claim")
+	r := newReplicatedInstallation(t, false, "mark")
+	created := r.issueKey("create", "--tenant", "acme", "--scope", "claim")
 	key := &probedKey{id: created.Key.ID, clients: r.clientsWith(created)}
 	r.failOverDuringPause(
 		func(*operator) {},
-		func(admin *operator) { admin.insist("keys", "revoke", key.id, "--tenant", "acme") },
+		func(admin *operator) { admin.changeWithRetry("keys", "revoke", key.id, "--tenant", "acme") },
 	)
 
 	ctx, cancel := context.WithTimeout(t.Context(), revocationDelay)
@@ -76,10 +80,10 @@ func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 // A server that has not reloaded yet would let the lost tenant's keys read the new tenant's records.
 func TestNewTenantDoesNotGetTheIDOfALostOne(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "alert")
+	r := newReplicatedInstallation(t, false, "alert")
 	admin := r.operatorAt(r.servers[0])
 	create := func(name string) (id int64) {
-		admin.within("a new tenant", func(ctx context.Context) error {
+		admin.eventually("a new tenant", func(ctx context.Context) error {
 			res, err := admin.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Change: &warifuv1.Change{Reason: "a test"}})
 			id = res.GetTenant().GetId()
 			return err

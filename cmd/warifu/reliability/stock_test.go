@@ -10,32 +10,32 @@ import (
 	"testing"
 )
 
-// stockStart is what is in stock before anybody takes anything.
+// stockStart is the initial number of items.
 const stockStart = 100
 
-// stock is a folder outside of all processes: how much is left, and a line for
-// each time that something was taken. It knows nothing of events and fences,
-// so it counts every effect that happens.
+// stock is an inventory in a directory that worker processes share. It has the number of
+// items left, and a log line for each withdrawal. It does not deduplicate, so it shows every
+// effect that happened.
 type stock string
 
 func newStock(t *testing.T) stock {
 	t.Helper()
 	s := stock(t.TempDir())
-	if err := os.WriteFile(s.left(), []byte(strconv.Itoa(stockStart)), 0o600); err != nil {
+	if err := os.WriteFile(s.countFile(), []byte(strconv.Itoa(stockStart)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(s.effects(), nil, 0o600); err != nil {
+	if err := os.WriteFile(s.logFile(), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
-func (s stock) left() string    { return filepath.Join(string(s), "left") }
-func (s stock) effects() string { return filepath.Join(string(s), "effects") }
+func (s stock) countFile() string { return filepath.Join(string(s), "left") }
+func (s stock) logFile() string   { return filepath.Join(string(s), "effects") }
 
-// take is the effect: when it returns, n are gone, whoever dies next.
+// take is the handlers' effect. It durably removes n items.
 func (s stock) take(n int, by string) (left int, err error) {
-	f, err := os.OpenFile(s.left(), os.O_RDWR, 0)
+	f, err := os.OpenFile(s.countFile(), os.O_RDWR, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -50,7 +50,7 @@ func (s stock) take(n int, by string) (left int, err error) {
 	if _, err := f.WriteAt(fmt.Appendf(nil, "%-8d", left), 0); err != nil {
 		return 0, err
 	}
-	log, err := os.OpenFile(s.effects(), os.O_WRONLY|os.O_APPEND, 0)
+	log, err := os.OpenFile(s.logFile(), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -65,21 +65,21 @@ func (s stock) take(n int, by string) (left int, err error) {
 }
 
 func (s stock) count() (int, error) {
-	b, err := os.ReadFile(s.left())
+	b, err := os.ReadFile(s.countFile())
 	if err != nil {
 		return 0, err
 	}
 	return strconv.Atoi(strings.TrimSpace(string(b)))
 }
 
-// look returns what is left and how many effects there were.
-func (s stock) look(t *testing.T) (left, effects int) {
+// read returns the number of items left and the number of effects.
+func (s stock) read(t *testing.T) (left, effects int) {
 	t.Helper()
 	left, err := s.count()
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(s.effects())
+	b, err := os.ReadFile(s.logFile())
 	if err != nil {
 		t.Fatal(err)
 	}

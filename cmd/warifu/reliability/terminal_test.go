@@ -27,7 +27,7 @@ func newTerminal(t *testing.T, program string) terminal {
 // try runs a command to its end. It fails the test only if the command hangs.
 func (x terminal) try(stdin string, args ...string) (stdout, stderr []byte, err error) {
 	x.t.Helper()
-	ctx, cancel := context.WithTimeout(x.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(x.t.Context(), waitTimeout)
 	defer cancel()
 	var out, errOut bytes.Buffer
 	cmd := exec.CommandContext(ctx, x.program, args...)
@@ -62,8 +62,8 @@ func (x terminal) mustFail(reason string, args ...string) {
 	}
 }
 
-// read decodes the JSON output of a command.
-func (x terminal) read(into any, args ...string) {
+// runJSON runs a command and decodes its JSON output.
+func (x terminal) runJSON(into any, args ...string) {
 	x.t.Helper()
 	out := x.run(append(args, "-o", "json")...)
 	if err := json.Unmarshal(out, into); err != nil {
@@ -77,19 +77,19 @@ func (x terminal) change(args ...string) {
 	x.run(append(args, "--reason", "a test", "--yes")...)
 }
 
-// made is the output of `warifu keys create` and `warifu keys rotate`.
-type made struct {
+// createdKey is the output of `warifu keys create` and `warifu keys rotate`.
+type createdKey struct {
 	Key    struct{ ID string }
 	Secret string
 }
 
-// key runs a subcommand of `warifu keys` that creates a key.
-func (x terminal) key(args ...string) made {
+// issueKey runs a subcommand of `warifu keys` that creates a key.
+func (x terminal) issueKey(args ...string) createdKey {
 	x.t.Helper()
-	var m made
-	x.read(&m, append(append([]string{"keys"}, args...), "--reason", "a test", "--yes")...)
+	var m createdKey
+	x.runJSON(&m, append(append([]string{"keys"}, args...), "--reason", "a test", "--yes")...)
 	if m.Key.ID == "" || m.Secret == "" {
-		x.t.Fatalf("no key was made: %+v", m)
+		x.t.Fatalf("output = %+v, want a key ID and a secret", m)
 	}
 	return m
 }

@@ -6,29 +6,28 @@ import (
 	"testing"
 )
 
-// TestUpgradeBackup verifies and restores a backup that the release wrote. Its
-// tenants, keys, audit log and encrypted results must all be there.
-func TestUpgradeBackup(t *testing.T) {
+// The backup's tenants, keys, audit log and encrypted results must all survive.
+func TestUpgradeRestoresABackupOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, sinceFirstRelease, upgradeBackup)
+	forEachVersion(t, sinceFirstRelease, checkBackupRestores)
 }
 
-func upgradeBackup(t *testing.T, old *version) { //nolint:thelper // a subtest
-	y := newYard(t, newSite(t, "", 1), old)
-	y.days(old.program, old.program)
-	y.servers[0].mustStop()
-	h, backup := y.hosts[0], filepath.Join(t.TempDir(), "backup")
-	y.at(old.program, nil, "").run("backup", backup, "--data", h.data())
-	if err := os.RemoveAll(h.data()); err != nil {
+func checkBackupRestores(t *testing.T, old *version) { //nolint:thelper // a subtest
+	inst := newUpgradeFixture(t, newInstallation(t, "", 1), old)
+	inst.exercise(old.program, old.program)
+	inst.servers[0].mustStop()
+	h, backup := inst.hosts[0], filepath.Join(t.TempDir(), "backup")
+	inst.cli(old.program, nil, "").run("backup", backup, "--data", h.dataDir())
+	if err := os.RemoveAll(h.dataDir()); err != nil {
 		t.Fatal(err)
 	}
 
-	offline := y.at(program, nil, "")
+	offline := inst.cli(currentProgram, nil, "")
 	offline.run("backups", "verify", backup)
-	offline.run("restore", "from", backup, "--data", h.data(), "--reason", "upgrade")
-	h.program = program
-	y.servers[0] = h.start()
-	y.mustReplayOnces([]string{program})
-	y.at(program, y.servers[0], y.opsKey).run("restore", "accept", "--reason", "upgrade", "--yes")
-	y.days(program)
+	offline.run("restore", "from", backup, "--data", h.dataDir(), "--reason", "upgrade")
+	h.program = currentProgram
+	inst.servers[0] = h.start()
+	inst.requireReplays([]string{currentProgram})
+	inst.cli(currentProgram, inst.servers[0], inst.adminKeyFile).run("restore", "accept", "--reason", "upgrade", "--yes")
+	inst.exercise(currentProgram)
 }

@@ -7,17 +7,18 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestUpgradeCopyLocksOutTheRelease copies a store that the released version wrote
-// to a database and back. That version must not serve or migrate either source,
-// and the current version must read the last target.
+// The test copies a store that the released version wrote to a database and back. A copy retires
+// its source, so that version must refuse to serve or migrate either source. The current version
+// must read the last target.
 func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, append([]string{firstRelease}, sinceProxy...), upgradeCopy)
+	forEachVersion(t, append([]string{firstRelease}, sinceProxy...), checkCopyLocksOutRelease)
 }
 
-func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
+func checkCopyLocksOutRelease(t *testing.T, old *version) { //nolint:thelper // a subtest
 	home := t.TempDir()
-	released, current := terminal{t, old.program, nil, home}, terminal{t, program, nil, home}
+	released, current := terminal{t, old.program, nil, home}, terminal{t, currentProgram, nil, home}
+	// reason is part of the first release's error, which sees only an invalid format or schema version.
 	wantRefusal := func(reason string, args ...string) {
 		t.Helper()
 		if old.commit != firstRelease {

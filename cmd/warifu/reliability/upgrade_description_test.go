@@ -18,21 +18,21 @@ import (
 // of a described claim.
 func TestUpgradeKeepsTheHistoryOfDescribedClaims(t *testing.T) {
 	t.Parallel()
-	fromEach(t, sinceProxy, upgradeDescribedClaim)
+	forEachVersion(t, sinceProxy, checkDescribedClaimHistory)
 }
 
-func upgradeDescribedClaim(t *testing.T, release *version) { //nolint:thelper // a subtest
+func checkDescribedClaimHistory(t *testing.T, release *version) { //nolint:thelper // a subtest
 	u := newUpgrade(t, release)
 	current, old := u.replicas[0], u.replicas[1]
-	u.migrate(program)
-	u.replace(current, program)
+	u.migrate(currentProgram)
+	u.replace(current, currentProgram)
 
-	event := warifu.Event{Consumer: regrant, ID: "e", Description: warifu.Description{Operation: "POST /pay", Reference: strings.Repeat("k", 256)}}
+	event := warifu.Event{Consumer: regrantConsumer, ID: "e", Description: warifu.Description{Operation: "POST /pay", Reference: strings.Repeat("k", 256)}}
 	traceID := trace.TraceID{0: 1, 15: 2}
 	for n, granting := range []*replica{current, old, current} {
 		c, err := granting.sdk.Claim(t.Context(), event, warifu.WithTraceID(traceID))
 		if err != nil || c.Decision != warifu.Granted {
-			t.Fatalf("claim %d: %v, %v", n, c.Decision, err)
+			t.Fatalf("claim %d = %v, %v; want a grant", n, c.Decision, err)
 		}
 		if _, err := old.client.Release(t.Context(), &warifuv1.ReleaseRequest{
 			Consumer: event.Consumer, EventId: event.ID, AttemptId: c.Grant.AttemptID, Fence: c.Grant.Fence,
@@ -41,11 +41,11 @@ func upgradeDescribedClaim(t *testing.T, release *version) { //nolint:thelper //
 		}
 		for _, r := range u.replicas {
 			if h := r.explain(event.ID); h.GetPartial() || len(h.GetEntries()) != n+1 || h.GetEntries()[n].GetAttempt().GetCaller().GetTraceId() != traceID.String() {
-				t.Errorf("after claim %d, %s shows %v", n, r.name, h)
+				t.Errorf("after claim %d, %s shows %v; want a complete history with an entry and trace ID per claim", n, r.name, h)
 			}
 		}
 		if rec := current.explain(event.ID).GetRecord(); granting == current && rec.GetReference() != event.Description.Reference {
-			t.Errorf("after claim %d, the record is %v", n, rec)
+			t.Errorf("after claim %d, the record is %v; want it to have the description's reference", n, rec)
 		}
 	}
 }
@@ -53,10 +53,10 @@ func upgradeDescribedClaim(t *testing.T, release *version) { //nolint:thelper //
 // explain returns the history of an event that one consumer has seen.
 func (r *replica) explain(eventID string) *warifuv1.EventHistory {
 	r.t.Helper()
-	transport := connecthttp.NewTransport(&http.Client{Transport: bearer{r.key, r.network}}, "http://127.0.0.1")
+	transport := connecthttp.NewTransport(&http.Client{Transport: bearerTransport{r.key, r.network}}, "http://127.0.0.1")
 	res, err := warifuv1connect.NewHistoryServiceClient(connect.NewClient(transport)).ExplainEvent(r.t.Context(), &warifuv1.ExplainEventRequest{EventId: eventID})
 	if err != nil || len(res.GetHistories()) != 1 {
-		r.t.Fatalf("%s: %v, %v", r.name, res, err)
+		r.t.Fatalf("%s: ExplainEvent = %v, %v; want one history", r.name, res, err)
 	}
 	return res.GetHistories()[0]
 }

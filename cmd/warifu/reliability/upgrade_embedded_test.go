@@ -6,29 +6,29 @@ import (
 	"testing"
 )
 
-// TestUpgradeEmbedded upgrades the store of a killed server. A version with the same
-// format can always open it again. An older one can until the current version handles
-// a claim, and must reject it afterwards.
-func TestUpgradeEmbedded(t *testing.T) {
+// Each step kills the server and starts another version on its embedded store. A version with the
+// same format can always open it again. An older one can until the current version handles a
+// claim, and must reject it afterwards.
+func TestUpgradeOfEmbeddedStoreRollsBackUntilItsFormatChanges(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
-		y := newYard(t, newSite(t, "", 1), old)
-		y.days(old.program)
-		y.crash(0, program)
-		y.replace(0, old.program)
-		y.days(old.program)
-		y.crash(0, program)
-		y.days(old.program, program)
-		y.crash(0, program)
-		y.days(old.program, program)
+	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		inst := newUpgradeFixture(t, newInstallation(t, "", 1), old)
+		inst.exercise(old.program)
+		inst.killAndStart(0, currentProgram)
+		inst.replace(0, old.program)
+		inst.exercise(old.program)
+		inst.killAndStart(0, currentProgram)
+		inst.exercise(old.program, currentProgram)
+		inst.killAndStart(0, currentProgram)
+		inst.exercise(old.program, currentProgram)
 		if !slices.Contains(beforeFormat3, old.commit) {
-			y.crash(0, old.program)
-			y.days(old.program)
+			inst.killAndStart(0, old.program)
+			inst.exercise(old.program)
 			return
 		}
-		y.servers[0].mustStop()
+		inst.servers[0].mustStop()
 
-		h := y.hosts[0]
+		h := inst.hosts[0]
 		h.program = old.program
 		refused := h.launch()
 		refused.MustAwait(t, "to exit", func() bool { return refused.Exited() || strings.Contains(refused.Output(), readyLog) })
@@ -38,14 +38,14 @@ func TestUpgradeEmbedded(t *testing.T) {
 		if !strings.Contains(refused.Output(), "format 3") {
 			t.Errorf("the earlier version does not name the format: %s", refused.Output())
 		}
-		h.program = program
-		y.servers[0] = h.start()
-		y.days(program)
+		h.program = currentProgram
+		inst.servers[0] = h.start()
+		inst.exercise(currentProgram)
 	})
 }
 
-// crash kills a server and starts another version of it.
-func (y *yard) crash(i int, program string) {
+// killAndStart kills a server and starts the given version in its place.
+func (y *upgradeFixture) killAndStart(i int, program string) {
 	y.t.Helper()
 	y.servers[i].mustKill()
 	y.hosts[i].program = program

@@ -9,24 +9,25 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// TestUpgradeFilterCoversTheWritesOfARelease alternates the current driver with a released server
-// that is killed. The driver must load its filter without a scan, and grant no stored event again.
+// The embedded store skips the read for a key that its Bloom filter lacks, so a filter that missed a
+// write would grant that event again. The test alternates a released server, which it kills, with the
+// current store driver. The driver must load its filter without a scan, and grant no stored event.
 func TestUpgradeFilterCoversTheWritesOfARelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, sinceProxy, func(t *testing.T, old *version) { //nolint:thelper // a subtest
-		y := newYard(t, newSite(t, "", 1), old)
+	forEachVersion(t, sinceProxy, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		inst := newUpgradeFixture(t, newInstallation(t, "", 1), old)
 		stored := 0
 		for round := range 2 {
-			y.days(old.program)
-			y.servers[0].mustKill()
-			now := reclaimAll(t, y.hosts[0].data(), fmt.Sprint("round-", round))
-			if now <= stored {
-				t.Fatalf("the release added no record to %d", stored)
+			inst.exercise(old.program)
+			inst.servers[0].mustKill()
+			records := reclaimAll(t, inst.hosts[0].dataDir(), fmt.Sprint("round-", round))
+			if records <= stored {
+				t.Fatalf("the store has %d records after the release ran, want more than %d", records, stored)
 			}
-			stored = now + 1
-			y.servers[0] = y.hosts[0].start()
+			stored = records + 1
+			inst.servers[0] = inst.hosts[0].start()
 		}
-		y.days(old.program)
+		inst.exercise(old.program)
 	})
 }
 
@@ -58,7 +59,7 @@ func reclaimAll(t *testing.T, dir, newEvent string) int {
 		}})
 		must(err)
 		if granted := found[0].Record.AttemptID == attempt; granted != (i == stored) {
-			t.Errorf("%v: granted is %v", key, granted)
+			t.Errorf("%v: granted = %v, want a grant only for the new event", key, granted)
 		}
 	}
 	return stored

@@ -18,55 +18,54 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestUpgradePlatform has operators work with the commands of both versions, at
-// servers of both, in every stage of an upgrade and of the way back: what one
-// declares the other finds declared, and every server of either obeys it.
-func TestUpgradePlatform(t *testing.T) {
+// At every stage of a rolling upgrade and its rollback, the test makes admin changes with the CLI of
+// both versions. Each CLI must see the other's changes, and every server must apply them.
+func TestUpgradeKeepsAdminChangesCompatibleAcrossVersions(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		database := newEmptyDatabase(t)
 		database.migrate(old.program)
-		y := newYard(t, newSite(t, database.url, upgradeServers), old)
-		y.days(old.program)
-		database.migrate(program)
-		y.days(old.program)
-		for _, next := range []string{program, old.program} {
-			for i := range y.servers {
-				y.replace(i, next)
-				y.days(old.program, program)
+		inst := newUpgradeFixture(t, newInstallation(t, database.url, upgradeServers), old)
+		inst.exercise(old.program)
+		database.migrate(currentProgram)
+		inst.exercise(old.program)
+		for _, next := range []string{currentProgram, old.program} {
+			for i := range inst.servers {
+				inst.replace(i, next)
+				inst.exercise(old.program, currentProgram)
 			}
 		}
 	})
 }
 
-// yard is a site in the middle of an upgrade.
-type yard struct {
-	*site
-	old     *version
-	servers []*process
-	opsKey  string // a file
-	day     int
-	keys    []made // of the tenant, all of which work
-	onces   []once
+// upgradeFixture is an installation whose servers can run different versions.
+type upgradeFixture struct {
+	*installation
+	old          *version
+	servers      []*process
+	adminKeyFile string // the file with the platform admin key
+	round        int
+	keys         []createdKey // the tenant's valid keys
+	onceRuns     []onceRun
 }
 
-// once is what a command printed when its event was new.
-type once struct{ event, printed string }
+// onceRun is the output of `warifu once` for a new event, which later runs must replay.
+type onceRun struct{ event, printed string }
 
-func newYard(t *testing.T, s *site, old *version) *yard {
+func newUpgradeFixture(t *testing.T, s *installation, old *version) *upgradeFixture {
 	t.Helper()
-	y := &yard{site: s, old: old, opsKey: filepath.Join(s.home, "ops.key")}
-	place := []string{"--data", s.hosts[0].data()}
+	y := &upgradeFixture{installation: s, old: old, adminKeyFile: filepath.Join(s.home, "ops.key")}
+	storeFlags := []string{"--data", s.hosts[0].dataDir()}
 	if s.store != "" {
-		place = []string{"--store", s.store}
+		storeFlags = []string{"--store", s.store}
 	}
 	var first struct{ Key string }
-	boot := append([]string{"keys", "bootstrap", "--reason", "a test", "-o", "json"}, place...)
-	if out := y.at(old.program, nil, "").run(boot...); json.Unmarshal(out, &first) != nil || first.Key == "" {
-		t.Fatalf("no first key: %s", out)
+	boot := append([]string{"keys", "bootstrap", "--reason", "a test", "-o", "json"}, storeFlags...)
+	if out := y.cli(old.program, nil, "").run(boot...); json.Unmarshal(out, &first) != nil || first.Key == "" {
+		t.Fatalf("keys bootstrap printed %s, want a key", out)
 	}
-	y.write(y.opsKey, first.Key)
-	y.seal()
+	y.write(y.adminKeyFile, first.Key)
+	y.enableEncryption()
 	for _, h := range s.hosts {
 		h.program = old.program
 		y.servers = append(y.servers, h.start())
@@ -74,8 +73,8 @@ func newYard(t *testing.T, s *site, old *version) *yard {
 	return y
 }
 
-// seal has all servers keep results sealed, under one key.
-func (y *yard) seal() {
+// enableEncryption makes all servers encrypt results at rest, with the same key.
+func (y *upgradeFixture) enableEncryption() {
 	y.t.Helper()
 	key := filepath.Join(y.home, "seal.key")
 	secret := sha256.Sum256([]byte(y.home))
@@ -85,23 +84,23 @@ func (y *yard) seal() {
 	}
 }
 
-func (y *yard) write(file, text string) {
+func (y *upgradeFixture) write(file, text string) {
 	y.t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		y.t.Fatal(err)
 	}
 }
 
-// replace ends a server in order and starts another version of it.
-func (y *yard) replace(i int, program string) {
+// replace stops a server gracefully, and starts the given version in its place.
+func (y *upgradeFixture) replace(i int, program string) {
 	y.t.Helper()
 	y.servers[i].mustStop()
 	y.hosts[i].program = program
 	y.servers[i] = y.hosts[i].start()
 }
 
-// at is a terminal; nil: at no server.
-func (y *yard) at(program string, p *process, keyFile string) terminal {
+// cli returns a terminal that runs program against the server p, or offline if p is nil.
+func (y *upgradeFixture) cli(program string, p *process, keyFile string) terminal {
 	var env []string
 	if p != nil {
 		env = append(env, "WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+keyFile)
@@ -109,32 +108,32 @@ func (y *yard) at(program string, p *process, keyFile string) terminal {
 	return terminal{y.t, program, env, y.home}
 }
 
-// days are days of operators, each with the commands of a version, and in turns at
-// one of the servers.
-func (y *yard) days(programs ...string) {
+// exercise runs a round of admin changes with each of the given CLIs, rotating through the servers.
+// It then checks that all earlier keys work and all earlier results replay.
+func (y *upgradeFixture) exercise(programs ...string) {
 	y.t.Helper()
 	for i, own := range programs {
 		other := y.old.program
 		if own == other && len(programs) > 1 {
-			other = program
+			other = currentProgram
 		}
-		server := y.servers[(y.day+i)%len(y.servers)]
-		y.work(y.at(own, server, y.opsKey), y.at(other, server, y.opsKey))
-		y.day++
+		server := y.servers[(y.round+i)%len(y.servers)]
+		y.changeAndVerify(y.cli(own, server, y.adminKeyFile), y.cli(other, server, y.adminKeyFile))
+		y.round++
 	}
-	for _, k := range y.keys { // what was declared before is still so
+	for _, k := range y.keys {
 		for _, p := range y.servers {
-			y.mustWork(p, k)
+			y.requireKeyWorks(p, k)
 		}
 	}
-	y.mustReplayOnces(programs)
+	y.requireReplays(programs)
 }
 
-// work declares a policy and a key with one version of the commands, and looks at
-// both with another.
-func (y *yard) work(own, other terminal) {
+// changeAndVerify changes a policy and creates a key with one version of the CLI, and checks both
+// with the other.
+func (y *upgradeFixture) changeAndVerify(own, other terminal) {
 	y.t.Helper()
-	lease := time.Duration(20+y.day) * time.Second
+	lease := time.Duration(20+y.round) * time.Second
 	file := filepath.Join(y.home, "declared.yaml")
 	y.write(file, fmt.Sprintf(`tenants:
   - name: acme
@@ -142,67 +141,67 @@ func (y *yard) work(own, other terminal) {
     consumers:
       - {name: orders, redelivery_window: 4h, on_lease_loss: HOLD, lease_default: %s, labels: [stock]}
       - {name: invoices, redelivery_window: 4h, event_time_required: true, on_too_old: REFUSE}
-`, y.day, lease))
-	apply := func(x terminal, want int) {
+`, y.round, lease))
+	apply := func(x terminal, changesMax int) {
 		y.t.Helper()
 		var steps []struct{ Done bool }
 		out := x.run("apply", "-f", file, "--reason", "a test", "--yes", "-o", "json")
-		if err := json.Unmarshal(out, &steps); err != nil || len(steps) < min(want, 1) || len(steps) > want {
-			y.t.Errorf("day %d: apply made %s, %v; want at most %d changes", y.day, out, err, want)
+		if err := json.Unmarshal(out, &steps); err != nil || len(steps) < min(changesMax, 1) || len(steps) > changesMax {
+			y.t.Errorf("round %d: apply printed %s, %v; want at most %d changes, and some if that is above 0", y.round, out, err, changesMax)
 		}
 	}
-	const both = 3 // a tenant and its consumers
-	apply(own, both)
+	const declaredObjects = 3 // a tenant and its consumers
+	apply(own, declaredObjects)
 	apply(other, 0)
-	y.mustObey(lease)
-	k := own.key("create", "--tenant", "acme", "--scope", "claim,read")
-	if len(y.keys) > 0 { // and the one before is replaced, by the other version
+	y.requirePolicy(lease)
+	k := own.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
+	if len(y.keys) > 0 { // the other version rotates the previous key
 		last := &y.keys[len(y.keys)-1]
-		*last = other.key("rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h")
+		*last = other.issueKey("rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	}
 	y.keys = append(y.keys, k)
 	entries := bytes.Count(other.run("audit", "list", "--tenant", "acme", "-o", "json", "--limit", "1000"), []byte(`"a test"`))
-	if least := 2 * (y.day + 1); entries < least {
-		y.t.Errorf("day %d: the audit log has %d entries, and %d or more changes were made", y.day, entries, least)
+	if least := 2 * (y.round + 1); entries < least {
+		y.t.Errorf("round %d: the audit log has %d entries, want at least %d", y.round, entries, least)
 	}
-	y.doOnce(own, k)
+	y.runOnce(own, k)
 }
 
-// mustObey waits until all servers have a policy, and each gives it the same version.
-func (y *yard) mustObey(lease time.Duration) {
+// requirePolicy waits until all servers have the new default lease, with the same policy version.
+func (y *upgradeFixture) requirePolicy(lease time.Duration) {
 	y.t.Helper()
-	if len(y.keys) == 0 { // nobody could ask on the first day
+	if len(y.keys) == 0 { // the first round has no key to query with
 		return
 	}
-	key := keyOf(y.keys[0].Secret)
+	key := newKeyRef(y.keys[0].Secret)
 	versions := map[string]bool{}
 	for _, p := range y.servers {
-		m := p.team(key)
+		m := p.clientWithKey(key)
 		poll.Eventually(y.t, "a default lease of "+lease.String(), func() bool {
 			got, err := m.GetPolicy(y.t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 			if err != nil {
 				y.t.Fatal(err)
 			}
-			is := got.GetPolicy().GetLeaseDefault().AsDuration() == lease
-			if is {
+			current := got.GetPolicy().GetLeaseDefault().AsDuration() == lease
+			if current {
 				versions[got.GetVersion()] = true
 			}
-			return is
+			return current
 		})
 	}
 	if len(versions) != 1 {
-		y.t.Errorf("day %d: one policy has the versions %v", y.day, versions)
+		y.t.Errorf("round %d: policy versions = %v, want the same on all servers", y.round, versions)
 	}
 }
 
-// mustWork claims and completes with a key, soon.
-func (y *yard) mustWork(p *process, k made) {
+// requireKeyWorks waits until the server accepts the key, and completes a claim with it.
+func (y *upgradeFixture) requireKeyWorks(p *process, k createdKey) {
 	y.t.Helper()
-	m := p.team(keyOf(k.Secret))
+	m := p.clientWithKey(newKeyRef(k.Secret))
 	var o op
 	poll.Eventually(y.t, "a key works", func() (works bool) {
 		var err error
-		o, err = m.claim("orders")
+		o, err = m.claimNew("orders")
 		return err == nil
 	})
 	if err := m.complete(o); err != nil {
@@ -210,31 +209,30 @@ func (y *yard) mustWork(p *process, k made) {
 	}
 }
 
-// doOnce runs a command for a new event.
-func (y *yard) doOnce(x terminal, k made) {
+// runOnce runs `warifu once` for a new event, and saves its output.
+func (y *upgradeFixture) runOnce(x terminal, k createdKey) {
 	y.t.Helper()
 	file := filepath.Join(y.home, k.Key.ID)
 	y.write(file, k.Secret)
 	for _, p := range y.servers {
-		y.mustWork(p, k)
+		y.requireKeyWorks(p, k)
 	}
 	x.env = append(slices.Clone(x.env), "WARIFU_API_KEY_FILE="+file)
-	o := once{event: uuid.NewString()}
+	o := onceRun{event: uuid.NewString()}
 	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", uuid.NewString()))
-	y.onces = append(y.onces, o)
+	y.onceRuns = append(y.onceRuns, o)
 }
 
-// mustReplayOnces: the clients of each version are told by each server what was
-// printed when the event was new.
-func (y *yard) mustReplayOnces(programs []string) {
+// requireReplays checks that every server replays the output of each earlier `warifu once`.
+func (y *upgradeFixture) requireReplays(programs []string) {
 	y.t.Helper()
 	file := filepath.Join(y.home, "team.key")
 	y.write(file, y.keys[0].Secret)
-	for _, o := range y.onces {
+	for _, o := range y.onceRuns {
 		for i, p := range y.servers {
-			x := y.at(programs[i%len(programs)], p, file)
+			x := y.cli(programs[i%len(programs)], p, file)
 			if got := x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", "again"); string(got) != o.printed {
-				y.t.Errorf("%s is replayed as %q, and was %q", o.event, got, o.printed)
+				y.t.Errorf("event %s replayed %q, want %q", o.event, got, o.printed)
 			}
 		}
 	}

@@ -17,14 +17,15 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// TestUpgradeProxy stores responses through the released proxy and replays them through the
-// current one, before and after the server's upgrade.
-func TestUpgradeProxy(t *testing.T) {
+// `warifu proxy` stores an HTTP response under its idempotency key. Each version must replay the
+// other's responses, also after the server's upgrade. The app numbers its runs, so a request
+// that reaches it again gets a different response.
+func TestUpgradeKeepsProxyResponsesReplayable(t *testing.T) {
 	t.Parallel()
-	fromEach(t, sinceProxy, upgradeProxy)
+	forEachVersion(t, sinceProxy, checkProxyReplays)
 }
 
-func upgradeProxy(t *testing.T, old *version) { //nolint:thelper // a subtest
+func checkProxyReplays(t *testing.T, old *version) { //nolint:thelper // a subtest
 	var runs atomic.Int32
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		run := runs.Add(1)
@@ -38,22 +39,23 @@ func upgradeProxy(t *testing.T, old *version) { //nolint:thelper // a subtest
   - {path: /json, key_pointer: /id, fingerprint: json, single_caller: true}
   - {path: /stripe, stripe_mode: true}
 `
-	const changed = `  - {path: /, principal_cookie: sid, scope_headers: [Host], trailing_slash: append, previous: {principal_header: Authorization}}`
+	// This route changes how callers are identified, and names the previous way.
+	const changedRoute = `  - {path: /, principal_cookie: sid, scope_headers: [Host], trailing_slash: append, previous: {principal_header: Authorization}}`
 
 	h := newHost(t)
 	h.program = old.program
 	server := h.start()
-	released, current := startProxy(server, old.program, app.URL, routes), startProxy(server, program, app.URL, routes)
+	released, current := startProxy(server, old.program, app.URL, routes), startProxy(server, currentProgram, app.URL, routes)
 	want := postToProxy(released, "old")
 	mustEqual(t, postToProxy(current, "old"), want)
 	fromCurrent := postToProxy(current, "new")
 	mustEqual(t, postToProxy(released, "new"), fromCurrent)
 
 	server.Kill()
-	h.program = program
+	h.program = currentProgram
 	server = h.start()
-	for _, file := range []string{routes, routes + changed} {
-		mustEqual(t, postToProxy(startProxy(server, program, app.URL, file), "old"), want)
+	for _, file := range []string{routes, routes + changedRoute} {
+		mustEqual(t, postToProxy(startProxy(server, currentProgram, app.URL, file), "old"), want)
 	}
 }
 
@@ -69,7 +71,7 @@ func tempFile(t *testing.T, text string) string {
 func startProxy(server *process, binary, upstream, routes string) *process {
 	t := server.t
 	t.Helper()
-	cmd := exec.Command(binary, "proxy", "--upstream", upstream, "--consumer", hold, "--listen", "127.0.0.1:0", "--routes", tempFile(t, routes))
+	cmd := exec.Command(binary, "proxy", "--upstream", upstream, "--consumer", holdConsumer, "--listen", "127.0.0.1:0", "--routes", tempFile(t, routes))
 	cmd.Env = subprocess.Environ("XDG_CONFIG_HOME="+t.TempDir(), "WARIFU_URL="+server.url, "WARIFU_API_KEY="+server.key)
 	p := subprocess.MustStart(t, cmd)
 	return &process{p, t, server.key, "http://" + p.MustAwaitOutput(t, `"msg":"proxy listening".*?"address":"([^"]+)"`)}
@@ -92,14 +94,14 @@ func postToProxy(proxy *process, key string) string {
 			"Idempotency-Key": {key}, "Authorization": {"Bearer alice"}, "Cookie": {"sid=a"},
 			"X-Github-Delivery": {key}, "X-Github-Hook-Id": {"7"}, "X-Hub-Signature-256": {fmt.Sprintf("sha256=%x", mac.Sum(nil))},
 		}
-		response, err := (&http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
+		response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
 		text, err := io.ReadAll(response.Body)
 		_ = response.Body.Close()
 		if err != nil || response.StatusCode != http.StatusCreated {
-			t.Fatalf("%s: %s %s, %v", path, response.Status, text, err)
+			t.Fatalf("%s: %s %s, %v; want 201", path, response.Status, text, err)
 		}
 		fmt.Fprintf(&out, "%s: %s %s\n", path, response.Header.Get("Location"), text)
 	}

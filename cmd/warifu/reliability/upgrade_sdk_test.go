@@ -7,33 +7,33 @@ import (
 	"testing"
 )
 
-// TestUpgradeSDK builds testdata/app against the release and against the working
-// tree. The second build must read everything that the first one stored.
-func TestUpgradeSDK(t *testing.T) {
+// The test builds testdata/app against the release and against the working tree. The app's
+// handlers put a marker in their results, so "new" in a replay means that a handler ran again.
+func TestUpgradedSDKReadsWhatTheReleasedSDKStored(t *testing.T) {
 	t.Parallel()
 	mustBuild(t, latestRelease) // skips the test outside its tier
 	current := buildTestdata(t, "app", currentVersion)
-	fromEach(t, sinceFirstRelease, func(t *testing.T, old *version) { //nolint:thelper // a subtest
-		upgradeSDK(t, old, appBuilds{buildTestdata(t, "app", old), current})
+	forEachVersion(t, sinceFirstRelease, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		checkSDKUpgrade(t, old, appBuilds{buildTestdata(t, "app", old), current})
 	})
 }
 
-func upgradeSDK(t *testing.T, old *version, apps appBuilds) { //nolint:thelper // a subtest
+func checkSDKUpgrade(t *testing.T, old *version, apps appBuilds) { //nolint:thelper // a subtest
 	database := newEmptyDatabase(t)
 	database.migrate(old.program)
 
 	for name, store := range map[string]string{"embedded": "", "postgres": database.url} {
 		t.Run("claims and HTTP responses/"+name, func(t *testing.T) {
 			t.Parallel()
-			h := hostOn(t, newCredential(), store)
+			h := newHostWithStore(t, newCredential(), store)
 			h.program = old.program
 			server := h.start()
 			want := apps.record(t, "deliver", server.url, h.key)
 			server.Kill()
 			if store != "" {
-				(&cluster{t: t, url: store}).migrate(program)
+				(&cluster{t: t, url: store}).migrate(currentProgram)
 			}
-			h.program = program
+			h.program = currentProgram
 			server = h.start()
 			mustEqual(t, runApp(t, apps.current, "deliver", "new", server.url, h.key), want)
 			mustEqual(t, runApp(t, apps.released, "deliver", "new", server.url, h.key), want)

@@ -12,10 +12,11 @@ func startWithMetrics(h *host) *process {
 	return h.start()
 }
 
-// Released Go clients have an upgrade of their own, which only the shipped HAProxy and nginx files pass.
+// Released Go clients open streams with an older kind of HTTP upgrade, which only the shipped HAProxy
+// and nginx configurations forward.
 func TestUpgradeKeepsTheStreamsOfReleasedClients(t *testing.T) {
 	t.Parallel()
-	fromEach(t, []string{schema7Commit, latestRelease}, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, []string{schema7Commit, latestRelease}, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		command := []string{buildTestdata(t, "traffic", old)}
 		routes := map[string]bool{"direct": true} // whether the client gets streams
 		if old.commit != schema7Commit {          // it predates streams through balancers
@@ -49,12 +50,12 @@ func TestUpgradedClientsUseHTTPWithAReleasedServer(t *testing.T) {
 			t.Parallel()
 			h := newHost(t)
 			h.program = old.program
-			tap := startTap(t, h.start(), 0)
-			traffic := startTraffic(t, commands[sdk], "http://"+tap.address, h.key, "default")
+			proxy := startCountingProxy(t, h.start(), 0)
+			traffic := startTraffic(t, commands[sdk], "http://"+proxy.address, h.key, "default")
 			traffic.await(600)
 			traffic.finish()
-			if upgrades, warnings := tap.upgrades.Load(), traffic.warnings.Load(); upgrades+warnings > 0 {
-				t.Errorf("%d upgrades and %d warnings", upgrades, warnings)
+			if upgrades, warnings := proxy.upgrades.Load(), traffic.warnings.Load(); upgrades+warnings > 0 {
+				t.Errorf("%d stream upgrades and %d warnings, want none", upgrades, warnings)
 			}
 		})
 	}

@@ -44,8 +44,8 @@ var currentVersion = &version{commit: workingTree, dir: repositoryRoot}
 // builds maps a commit to the function that builds it once.
 var builds sync.Map
 
-// fromEach runs a parallel subtest for each commit.
-func fromEach(t *testing.T, commits []string, test func(*testing.T, *version)) {
+// forEachVersion builds each commit, and runs a parallel subtest for it.
+func forEachVersion(t *testing.T, commits []string, test func(*testing.T, *version)) {
 	t.Helper()
 	for _, commit := range commits {
 		t.Run(commit, func(t *testing.T) {
@@ -58,7 +58,7 @@ func fromEach(t *testing.T, commits []string, test func(*testing.T, *version)) {
 
 func mustBuild(t *testing.T, commit string) *version {
 	t.Helper()
-	if os.Getenv(upgradeTests) == "" && os.Getenv(soak) == "" {
+	if os.Getenv(upgradeTests) == "" && os.Getenv(soakEnv) == "" {
 		t.Skip("deploy tier: builds earlier commits; run `make upgrade-check`")
 	}
 	build, _ := builds.LoadOrStore(commit, sync.OnceValues(func() (*version, error) { return buildVersion(commit) }))

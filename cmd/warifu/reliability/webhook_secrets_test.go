@@ -27,21 +27,22 @@ import (
 
 const webhookToken = "token-in-the-path"
 
-// webhookTeam is the tenant acme with a webhook whose secret has been rotated once.
-type webhookTeam struct {
-	*yard
+// webhookFixture is the tenant acme with a webhook whose secret has been rotated once. The store
+// therefore holds three secrets: two signing secrets and the token in the URL.
+type webhookFixture struct {
+	*upgradeFixture
 	url     string
 	key     string
 	secrets []string
 
 	mu     sync.Mutex
 	bodies []byte // of the accepted messages
-	gone   bool
+	gone   bool   // the receiver responds with 410, which pauses the webhook
 }
 
-// newWebhookTeam's receiver fails the test if a message lacks the signature of either secret.
-func newWebhookTeam(y *yard, program string) *webhookTeam {
-	tm := &webhookTeam{yard: y}
+// newWebhookFixture's receiver fails the test if a message lacks the signature of either secret.
+func newWebhookFixture(y *upgradeFixture, program string) *webhookFixture {
+	tm := &webhookFixture{upgradeFixture: y}
 	receiver := httptest.NewServer(http.HandlerFunc(tm.receive))
 	y.t.Cleanup(receiver.Close)
 	tm.url = receiver.URL + "/" + webhookToken
@@ -51,13 +52,13 @@ func newWebhookTeam(y *yard, program string) *webhookTeam {
 	}
 	tm.operator().change("tenants", "create", "acme")
 	tm.change("consumers", "put", "pay", "--on-lease-loss", "HOLD")
-	tm.key = tm.operator().key("create", "--tenant", "acme", "--scope", "claim").Secret
+	tm.key = tm.operator().issueKey("create", "--tenant", "acme", "--scope", "claim").Secret
 	tm.newSecret("set", tm.url)
 	tm.newSecret("rotate-secret")
 	return tm
 }
 
-func (tm *webhookTeam) receive(w http.ResponseWriter, r *http.Request) {
+func (tm *webhookFixture) receive(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -79,23 +80,25 @@ func (tm *webhookTeam) receive(w http.ResponseWriter, r *http.Request) {
 	tm.bodies = append(tm.bodies, body...)
 }
 
-func (tm *webhookTeam) operator() terminal { return tm.at(program, tm.servers[0], tm.opsKey) }
+func (tm *webhookFixture) operator() terminal {
+	return tm.cli(currentProgram, tm.servers[0], tm.adminKeyFile)
+}
 
-func (tm *webhookTeam) change(args ...string) {
+func (tm *webhookFixture) change(args ...string) {
 	tm.t.Helper()
 	tm.operator().change(append(args, "--tenant", "acme")...)
 }
 
-func (tm *webhookTeam) newSecret(args ...string) {
+func (tm *webhookFixture) newSecret(args ...string) {
 	tm.t.Helper()
 	var put struct{ Secret string }
-	tm.operator().read(&put, append([]string{"webhook", "--tenant", "acme", "--reason", "a test"}, args...)...)
+	tm.operator().runJSON(&put, append([]string{"webhook", "--tenant", "acme", "--reason", "a test"}, args...)...)
 	tm.mu.Lock()
 	defer tm.mu.Unlock()
 	tm.secrets = append(tm.secrets, put.Secret)
 }
 
-func (tm *webhookTeam) deleteWebhook() {
+func (tm *webhookFixture) deleteWebhook() {
 	tm.t.Helper()
 	tm.change("webhook", "delete")
 	tm.mu.Lock()
@@ -103,7 +106,7 @@ func (tm *webhookTeam) deleteWebhook() {
 	tm.secrets = nil
 }
 
-func (tm *webhookTeam) awaitShown(text string) {
+func (tm *webhookFixture) awaitShown(text string) {
 	tm.t.Helper()
 	poll.Eventually(tm.t, "`webhook get` to show "+text, func() bool {
 		shown := strings.Fields(string(tm.operator().run("webhook", "get", "--tenant", "acme")))
@@ -111,16 +114,16 @@ func (tm *webhookTeam) awaitShown(text string) {
 	})
 }
 
-// putInDoubt returns the ID of a new event whose lease is about to expire.
-func (tm *webhookTeam) putInDoubt() string {
+// putInDoubt returns the ID of a new event whose lease is about to expire. That sends a message.
+func (tm *webhookFixture) putInDoubt() string {
 	tm.t.Helper()
 	req := &warifuv1.ClaimRequest{Consumer: "pay", EventId: uuid.NewString(), AttemptId: uuid.NewString(), Lease: durationpb.New(time.Second)}
-	_, err := tm.servers[0].team(keyOf(tm.key)).Claim(tm.t.Context(), req)
+	_, err := tm.servers[0].clientWithKey(newKeyRef(tm.key)).Claim(tm.t.Context(), req)
 	noError(tm.t, err)
 	return req.GetEventId()
 }
 
-func (tm *webhookTeam) awaitMessage(event string) {
+func (tm *webhookFixture) awaitMessage(event string) {
 	tm.t.Helper()
 	poll.Eventually(tm.t, "the message", func() bool {
 		tm.mu.Lock()
@@ -129,8 +132,8 @@ func (tm *webhookTeam) awaitMessage(event string) {
 	})
 }
 
-// readable counts the secrets and URL tokens in stored data.
-func (tm *webhookTeam) readable(data []byte) (n int) {
+// plaintextSecrets counts the secrets and URL tokens that are readable in stored data.
+func (tm *webhookFixture) plaintextSecrets(data []byte) (n int) {
 	for _, text := range append([]string{webhookToken}, tm.secrets...) {
 		if bytes.Contains(data, []byte(text)) || bytes.Contains(data, fmt.Appendf(nil, "%x", text)) { // a dump has BYTEA in hexadecimal
 			n++
@@ -140,13 +143,13 @@ func (tm *webhookTeam) readable(data []byte) (n int) {
 }
 
 // useKeys restarts a server with these key-encryption keys.
-func (tm *webhookTeam) useKeys(server int, ids ...string) {
+func (tm *webhookFixture) useKeys(server int, ids ...string) {
 	tm.t.Helper()
 	tm.hosts[server].set("seal_key_files", fmt.Sprintf("%q", tm.keyFiles(ids...)))
-	tm.replace(server, program)
+	tm.replace(server, currentProgram)
 }
 
-func (tm *webhookTeam) keyFiles(ids ...string) string {
+func (tm *webhookFixture) keyFiles(ids ...string) string {
 	var pairs []string
 	for _, id := range ids {
 		file := filepath.Join(tm.home, id+".kek")
@@ -174,32 +177,33 @@ func filesIn(t *testing.T, dir string) (all []byte) {
 	return all
 }
 
-func newUnencryptedTeam(t *testing.T, store string, servers int) *webhookTeam {
+func newUnencryptedWebhook(t *testing.T, store string, servers int) *webhookFixture {
 	t.Helper()
-	y := newYard(t, newSite(t, store, servers), &version{program: program})
+	y := newUpgradeFixture(t, newInstallation(t, store, servers), &version{program: currentProgram})
 	for _, h := range y.hosts {
 		h.set("seal_key_files", `""`)
 	}
-	return newWebhookTeam(y, program)
+	return newWebhookFixture(y, currentProgram)
 }
 
-func TestWebhookLeavesTheDumpOnceEveryServerHasAKey(t *testing.T) {
+func TestWebhookSecretsAreEncryptedOnceEveryServerHasAKey(t *testing.T) {
 	t.Parallel()
 	db := newEmptyDatabase(t)
-	db.migrate(program)
-	tm := newUnencryptedTeam(t, db.url, 2)
+	db.migrate(currentProgram)
+	tm := newUnencryptedWebhook(t, db.url, 2)
 	tm.useKeys(0, "old")
 	tm.change("webhook", "set", tm.url)
 	tm.awaitShown("encrypted at rest no")
-	if n := tm.readable(db.dump(t)); n != 3 {
-		t.Fatalf("beside a server without a key, the dump has %d of 3 secrets", n)
+	if n := tm.plaintextSecrets(db.dump(t)); n != 3 {
+		t.Fatalf("while one server has no key, the dump has %d plaintext secrets, want 3", n)
 	}
 	tm.useKeys(1, "old")
 	tm.awaitShown("encrypted at rest yes")
-	if n := tm.readable(db.dump(t)); n != 0 {
-		t.Errorf("the dump has %d secrets", n)
+	if n := tm.plaintextSecrets(db.dump(t)); n != 0 {
+		t.Errorf("the dump has %d plaintext secrets, want 0", n)
 	}
 
+	// The webhook must survive shredding the tenant's results, and a key rotation.
 	tm.change("results", "shred", "--all")
 	tm.operator().run("data-keys", "rewrap", "--store", db.url, "--seal-key-files", tm.keyFiles("new", "old"), "--reason", "a test")
 	tm.useKeys(0, "new")
@@ -208,38 +212,38 @@ func TestWebhookLeavesTheDumpOnceEveryServerHasAKey(t *testing.T) {
 
 	tm.deleteWebhook()
 	tm.newSecret("set", tm.url)
-	if n := tm.readable(db.dump(t)); n != 0 {
-		t.Errorf("the dump has %d secrets of a new webhook", n)
+	if n := tm.plaintextSecrets(db.dump(t)); n != 0 {
+		t.Errorf("the dump has %d plaintext secrets of a new webhook, want 0", n)
 	}
 	tm.awaitMessage(tm.putInDoubt())
 }
 
-func TestWebhookLeavesTheEmbeddedFilesAndSurvivesACopy(t *testing.T) {
+func TestEmbeddedStoreEncryptsWebhookSecretsAndCopiesThem(t *testing.T) {
 	t.Parallel()
-	tm := newUnencryptedTeam(t, "", 1)
+	tm := newUnencryptedWebhook(t, "", 1)
 	h := tm.hosts[0]
-	if n := tm.readable(filesIn(t, h.data())); n != 3 {
-		t.Fatalf("without a key, the files have %d of 3 secrets", n)
+	if n := tm.plaintextSecrets(filesIn(t, h.dataDir())); n != 3 {
+		t.Fatalf("without a key, the files have %d plaintext secrets, want 3", n)
 	}
 	h.set("seal_key_files", tm.keyFiles("k"))
-	tm.crash(0, program) // its heartbeat stays, and reports no key
+	tm.killAndStart(0, currentProgram) // its heartbeat stays, and reports no key
 	tm.awaitShown("encrypted at rest yes")
-	poll.Eventually(t, "the secrets to leave the files", func() bool { return tm.readable(filesIn(t, h.data())) == 0 })
+	poll.Eventually(t, "the secrets to leave the files", func() bool { return tm.plaintextSecrets(filesIn(t, h.dataDir())) == 0 })
 
 	tm.servers[0].mustStop()
 	copied := filepath.Join(h.dir, "copy")
-	tm.at(program, nil, "").run("store", "copy", "--from", "pebble:"+h.data(), "--to", "pebble:"+copied)
+	tm.cli(currentProgram, nil, "").run("store", "copy", "--from", "pebble:"+h.dataDir(), "--to", "pebble:"+copied)
 	h.set("data", copied)
 	tm.servers[0] = h.start()
 	tm.awaitMessage(tm.putInDoubt())
-	if n := tm.readable(filesIn(t, h.dir)); n != 0 {
-		t.Errorf("the copy has %d secrets", n)
+	if n := tm.plaintextSecrets(filesIn(t, h.dir)); n != 0 {
+		t.Errorf("the copy has %d plaintext secrets, want 0", n)
 	}
 }
 
 func TestWebhookMessagesWaitForAMissingKey(t *testing.T) {
 	t.Parallel()
-	tm := newUnencryptedTeam(t, "", 1)
+	tm := newUnencryptedWebhook(t, "", 1)
 	tm.useKeys(0, "k")
 	tm.awaitShown("encrypted at rest yes")
 	tm.useKeys(0)
@@ -260,7 +264,7 @@ func TestWebhookMessagesWaitForAMissingKey(t *testing.T) {
 
 func TestWebhookResumeSendsWhatWaitedDuringThePause(t *testing.T) {
 	t.Parallel()
-	tm := newUnencryptedTeam(t, "", 1)
+	tm := newUnencryptedWebhook(t, "", 1)
 	setGone := func(gone bool) {
 		tm.mu.Lock()
 		defer tm.mu.Unlock()
@@ -277,7 +281,7 @@ func TestWebhookResumeSendsWhatWaitedDuringThePause(t *testing.T) {
 	tm.awaitMessage(event)
 	tm.awaitShown("no failures pending 0")
 	if audit := tm.operator().run("audit", "list", "--tenant", "acme"); !bytes.Contains(audit, []byte("webhook.resume")) {
-		t.Errorf("the audit log is\n%s", audit)
+		t.Errorf("the audit log lacks webhook.resume:\n%s", audit)
 	}
 }
 
@@ -288,19 +292,19 @@ func TestUpgradeEncryptsWebhooksAfterTheLastEarlierServer(t *testing.T) {
 	t.Parallel()
 	old := mustBuild(t, webhooksInPlaintext)
 	db := newEmptyDatabase(t)
-	db.migrate(program)
-	tm := newWebhookTeam(newYard(t, newSite(t, db.url, 2), old), old.program)
+	db.migrate(currentProgram)
+	tm := newWebhookFixture(newUpgradeFixture(t, newInstallation(t, db.url, 2), old), old.program)
 
-	tm.replace(0, program) // the earlier server now delivers
+	tm.replace(0, currentProgram) // the earlier server now delivers
 	tm.change("webhook", "set", tm.url)
 	tm.awaitMessage(tm.putInDoubt())
-	if n := tm.readable(db.dump(t)); n != 3 {
-		t.Fatalf("beside an earlier server, the dump has %d of 3 secrets", n)
+	if n := tm.plaintextSecrets(db.dump(t)); n != 3 {
+		t.Fatalf("while an earlier server runs, the dump has %d plaintext secrets, want 3", n)
 	}
-	tm.replace(1, program)
+	tm.replace(1, currentProgram)
 	tm.awaitShown("encrypted at rest yes")
-	if n := tm.readable(db.dump(t)); n != 0 {
-		t.Errorf("the dump has %d secrets", n)
+	if n := tm.plaintextSecrets(db.dump(t)); n != 0 {
+		t.Errorf("the dump has %d plaintext secrets, want 0", n)
 	}
 
 	// After a rollback, the earlier release sends nothing, and keeps the secrets when it writes the row.
@@ -310,7 +314,7 @@ func TestUpgradeEncryptsWebhooksAfterTheLastEarlierServer(t *testing.T) {
 	tm.awaitShown("failing since")
 	tm.operator().change("tenants", "suspend", "acme")
 	tm.operator().change("tenants", "resume", "acme")
-	tm.replace(0, program)
-	tm.replace(1, program)
+	tm.replace(0, currentProgram)
+	tm.replace(1, currentProgram)
 	tm.awaitMessage(event)
 }

@@ -14,45 +14,44 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// kind names a call, or the lapse of every lease of a key (lapse), which the
-// tests bring about by moving the clock.
-type kind uint8
+// opKind is a kind of call, or leaseExpiry, which tests cause by advancing the clock.
+type opKind uint8
 
 const (
-	claimCall kind = iota
+	claimCall opKind = iota
 	recordCall
 	completeCall
 	extendCall
 	releaseCall
 	lookupCall
-	lapse
+	leaseExpiry
 )
 
 var kindNames = [...]string{"claim", "record", "complete", "extend", "release", "lookup", "lapse"}
 
-func (k kind) String() string { return kindNames[k] }
+func (k opKind) String() string { return kindNames[k] }
 
-// op is one send of one call.
+// op is one request about one key.
 type op struct {
-	kind            kind
+	kind            opKind
 	consumer, event string
 	attempt         string
 	fence           int64
 	body            string // of a completion or record
-	called          int64  // when, for the judge
+	called          int64  // when it was sent, for the model
 }
 
 func (o op) String() string {
-	return fmt.Sprintf("%s %s/%s attempt=%.8s fence=%d body=%s", o.kind, o.consumer, o.event, o.attempt, o.fence, short(o.body))
+	return fmt.Sprintf("%s %s/%s attempt=%.8s fence=%d body=%s", o.kind, o.consumer, o.event, o.attempt, o.fence, abbreviate(o.body))
 }
 
-// Verdicts that are no word of the contract.
+// Verdicts that are not part of the API.
 const (
-	unknown    = "unknown"     // no answer
-	notApplied = "not applied" // the server says that this send changed nothing
+	unknown    = "unknown"     // no response, or one with an unknown outcome
+	notApplied = "not applied" // the server reports that the request changed nothing
 )
 
-// reply is everything in an answer that the contract speaks of, in its words.
+// reply holds the parts of a response that the contract specifies.
 type reply struct {
 	verdict  string // decision, status, state of a lookup, ATTEMPT_ENDED, or one of the above
 	state    string // complete, extend, release: the state after the call
@@ -68,19 +67,19 @@ type reply struct {
 // shortMax is how much of a body is compared and printed as it is.
 const shortMax = 48
 
-// short stands for a body in comparisons and messages: long ones by digest.
-func short(body string) string {
+// abbreviate replaces a long body with its length and hash, for comparisons and messages.
+func abbreviate(body string) string {
 	if len(body) <= shortMax {
 		return body
 	}
 	return fmt.Sprintf("%d bytes %x", len(body), sha256.Sum256([]byte(body)))
 }
 
-// lease of every claim and extension here: no test runs that long.
-var lease = durationpb.New(leaseLength)
+// requestLease is the lease of every op. No test runs that long.
+var requestLease = durationpb.New(leaseLength)
 
 func (o op) claim() *warifuv1.ClaimRequest {
-	m := &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Lease: lease}
+	m := &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Lease: requestLease}
 	if o.kind == recordCall {
 		m.Record = completion(o.body)
 	}
@@ -94,26 +93,26 @@ func (o op) complete() *warifuv1.CompleteRequest {
 }
 
 func (o op) extend() *warifuv1.ExtendItem {
-	return &warifuv1.ExtendItem{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Fence: o.fence, Lease: lease}
+	return &warifuv1.ExtendItem{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Fence: o.fence, Lease: requestLease}
 }
 
 func completion(body string) *warifuv1.Completion {
 	return &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte(body), ContentType: "text/plain"}
 }
 
-// send makes one call. An error is an answer that the contract does not allow.
-func send(ctx context.Context, c api, o op) (reply, error) {
+// send makes one call. An error means a response that the contract does not allow.
+func send(ctx context.Context, c claimClient, o op) (reply, error) {
 	switch o.kind {
 	case claimCall, recordCall:
 		m, err := c.Claim(ctx, o.claim())
 		if err != nil {
-			return failed(err)
+			return replyFromError(err)
 		}
 		return readClaim(o, m)
 	case completeCall:
 		m, err := c.Complete(ctx, o.complete())
 		if err != nil {
-			return failed(err)
+			return replyFromError(err)
 		}
 		return readComplete(o, m)
 	case extendCall:
@@ -125,46 +124,46 @@ func send(ctx context.Context, c api, o op) (reply, error) {
 	case releaseCall:
 		m, err := c.Release(ctx, &warifuv1.ReleaseRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Fence: o.fence})
 		if err != nil {
-			return failed(err)
+			return replyFromError(err)
 		}
-		return transitioned(m.GetStatus(), m.GetState()), echoes(o, m)
+		return statusReply(m.GetStatus(), m.GetState()), checkEcho(o, m)
 	case lookupCall:
 		m, err := c.Lookup(ctx, &warifuv1.LookupRequest{Consumer: o.consumer, EventId: o.event})
 		if err != nil {
-			return failed(err)
+			return replyFromError(err)
 		}
 		return readLookup(o, m.GetRecord())
-	case lapse:
+	case leaseExpiry:
 	}
-	return reply{}, fmt.Errorf("%v is no call", o)
+	return reply{}, fmt.Errorf("%v is not a call", o)
 }
 
 // sendBatch makes one call for operations of one kind, on different keys;
 // claims and records may travel together.
-func sendBatch(ctx context.Context, c api, ops []op) ([]reply, error) {
+func sendBatch(ctx context.Context, c claimClient, ops []op) ([]reply, error) {
 	switch ops[0].kind {
 	case claimCall, recordCall:
-		return batch(ops, op.claim, func(items []*warifuv1.ClaimRequest) ([]*warifuv1.BatchClaimResult, error) {
+		return callBatch(ops, op.claim, func(items []*warifuv1.ClaimRequest) ([]*warifuv1.BatchClaimResult, error) {
 			m, err := c.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: items})
 			return m.GetResults(), err
 		}, (*warifuv1.BatchClaimResult).GetClaim, readClaim)
 	case completeCall:
-		return batch(ops, op.complete, func(items []*warifuv1.CompleteRequest) ([]*warifuv1.BatchCompleteResult, error) {
+		return callBatch(ops, op.complete, func(items []*warifuv1.CompleteRequest) ([]*warifuv1.BatchCompleteResult, error) {
 			m, err := c.BatchComplete(ctx, &warifuv1.BatchCompleteRequest{Items: items})
 			return m.GetResults(), err
 		}, (*warifuv1.BatchCompleteResult).GetComplete, readComplete)
 	case extendCall:
-		return batch(ops, op.extend, func(items []*warifuv1.ExtendItem) ([]*warifuv1.ExtendResult, error) {
+		return callBatch(ops, op.extend, func(items []*warifuv1.ExtendItem) ([]*warifuv1.ExtendResult, error) {
 			m, err := c.Extend(ctx, &warifuv1.ExtendRequest{Items: items})
 			return m.GetResults(), err
 		}, (*warifuv1.ExtendResult).GetExtend, readExtend)
-	case releaseCall, lookupCall, lapse:
+	case releaseCall, lookupCall, leaseExpiry:
 	}
-	return nil, fmt.Errorf("%v is not for batches", ops[0])
+	return nil, fmt.Errorf("%v cannot be batched", ops[0])
 }
 
-// batch sends items made from ops and reads one reply for each.
-func batch[I any, R interface{ GetError() *warifuv1.ItemError }, M any](
+// callBatch sends an item for each op, and reads one reply for each.
+func callBatch[I any, R interface{ GetError() *warifuv1.ItemError }, M any](
 	ops []op, item func(op) I, call func([]I) ([]R, error), answer func(R) M, read func(op, M) (reply, error),
 ) ([]reply, error) {
 	items := make([]I, len(ops))
@@ -174,18 +173,18 @@ func batch[I any, R interface{ GetError() *warifuv1.ItemError }, M any](
 	replies := make([]reply, len(ops))
 	results, err := call(items)
 	if err != nil {
-		whole, err := failed(err)
+		whole, err := replyFromError(err)
 		for i := range replies {
 			replies[i] = whole
 		}
 		return replies, err
 	}
 	if len(results) != len(ops) {
-		return nil, fmt.Errorf("%d answers to %d items", len(results), len(ops))
+		return nil, fmt.Errorf("got %d results for %d items", len(results), len(ops))
 	}
 	for i, r := range results {
 		if e := r.GetError(); e != nil {
-			replies[i], err = refused(e.GetInfo(), fmt.Errorf("item %d: %s: %s", i, e.GetCode(), e.GetMessage()))
+			replies[i], err = replyFromReason(e.GetInfo(), fmt.Errorf("item %d: %s: %s", i, e.GetCode(), e.GetMessage()))
 		} else {
 			replies[i], err = read(ops[i], answer(r))
 		}
@@ -199,31 +198,31 @@ func batch[I any, R interface{ GetError() *warifuv1.ItemError }, M any](
 func readClaim(o op, m *warifuv1.ClaimResponse) (reply, error) {
 	g := m.GetGrant()
 	r := reply{
-		verdict: word(m.GetDecision(), "DECISION_"), own: m.GetOwnAttempt(), body: short(string(m.GetResult().GetResult())),
+		verdict: enumName(m.GetDecision(), "DECISION_"), own: m.GetOwnAttempt(), body: abbreviate(string(m.GetResult().GetResult())),
 		attempt: g.GetAttemptId(), number: g.GetAttempt(), fence: g.GetFence(), recorded: g.GetRecorded(),
 	}
 	granted, duplicate := r.verdict == "GRANTED", r.verdict == "DUPLICATE"
 	if granted {
-		r.takeover = word(g.GetTakeover(), "TAKEOVER_")
+		r.takeover = enumName(g.GetTakeover(), "TAKEOVER_")
 	}
 	switch {
 	case granted != (g.GetFence() > 0):
-		return r, fmt.Errorf("%v: decision and fence do not fit: %v", o, m)
+		return r, fmt.Errorf("%v: want a fence exactly if the claim is granted: %v", o, m)
 	case m.GetAccepted() != (duplicate || r.recorded) || m.Accepted == nil:
-		return r, fmt.Errorf("%v: accepted does not fit the decision: %v", o, m)
+		return r, fmt.Errorf("%v: accepted does not match the decision: %v", o, m)
 	}
-	return r, echoes(o, m)
+	return r, checkEcho(o, m)
 }
 
 func readComplete(o op, m *warifuv1.CompleteResponse) (reply, error) {
-	return transitioned(m.GetStatus(), m.GetState()), echoes(o, m)
+	return statusReply(m.GetStatus(), m.GetState()), checkEcho(o, m)
 }
 
 func readExtend(o op, m *warifuv1.ExtendAnswer) (reply, error) {
 	if m.GetConsumer() != o.consumer || m.GetEventId() != o.event {
 		return reply{}, fmt.Errorf("%v: the answer is about another event: %v", o, m)
 	}
-	return transitioned(m.GetStatus(), m.GetState()), nil
+	return statusReply(m.GetStatus(), m.GetState()), nil
 }
 
 func readLookup(o op, m *warifuv1.ClaimRecord) (reply, error) {
@@ -231,26 +230,26 @@ func readLookup(o op, m *warifuv1.ClaimRecord) (reply, error) {
 		return reply{}, fmt.Errorf("%v: the answer is about another event: %v", o, m)
 	}
 	r := reply{
-		verdict: word(m.GetState(), "STATE_"), attempt: m.GetAttemptId(), number: m.GetAttempt(), fence: m.GetFence(),
-		body: short(string(m.GetResult().GetResult())),
+		verdict: enumName(m.GetState(), "STATE_"), attempt: m.GetAttemptId(), number: m.GetAttempt(), fence: m.GetFence(),
+		body: abbreviate(string(m.GetResult().GetResult())),
 	}
 	if r.verdict != "ABSENT" {
-		r.takeover = word(m.GetTakeover(), "TAKEOVER_")
+		r.takeover = enumName(m.GetTakeover(), "TAKEOVER_")
 	}
 	return r, nil
 }
 
-func transitioned(status warifuv1.Status, state warifuv1.State) reply {
-	return reply{verdict: word(status, "STATUS_"), state: word(state, "STATE_")}
+func statusReply(status warifuv1.Status, state warifuv1.State) reply {
+	return reply{verdict: enumName(status, "STATUS_"), state: enumName(state, "STATE_")}
 }
 
-// word is an enum's name in the contract.
-func word(value fmt.Stringer, prefix string) string {
+// enumName returns an enum value's name without its prefix.
+func enumName(value fmt.Stringer, prefix string) string {
 	return strings.TrimPrefix(value.String(), prefix)
 }
 
-// echoes checks that an answer names the event that was asked about.
-func echoes(o op, m interface {
+// checkEcho checks that a response names the request's event and protocol version 1.
+func checkEcho(o op, m interface {
 	GetConsumer() string
 	GetEventId() string
 	GetProtocolVersion() uint32
@@ -262,8 +261,8 @@ func echoes(o op, m interface {
 	return nil
 }
 
-// failed reads the error of a call.
-func failed(err error) (reply, error) {
+// replyFromError converts the error of a call.
+func replyFromError(err error) (reply, error) {
 	var wire *connect.Error
 	if !errors.As(err, &wire) {
 		return reply{}, fmt.Errorf("not a Connect error: %w", err)
@@ -274,15 +273,15 @@ func failed(err error) (reply, error) {
 			return reply{}, fmt.Errorf("error detail: %w", detailErr)
 		}
 		if info, ok := m.(*warifuv1.ErrorInfo); ok {
-			return refused(info, err)
+			return replyFromReason(info, err)
 		}
 	}
-	// No server speaks without a reason: this is the network.
+	// A server's error always has a reason, so this one came from the network.
 	return reply{verdict: unknown}, nil
 }
 
-// refused reads an error that the server gave.
-func refused(info *warifuv1.ErrorInfo, err error) (reply, error) {
+// replyFromReason converts an error that the server returned.
+func replyFromReason(info *warifuv1.ErrorInfo, err error) (reply, error) {
 	switch info.GetReason() {
 	case warifuv1.Reason_REASON_ATTEMPT_ENDED:
 		return reply{verdict: "ATTEMPT_ENDED"}, nil
@@ -293,6 +292,6 @@ func refused(info *warifuv1.ErrorInfo, err error) (reply, error) {
 		}
 		return reply{verdict: unknown}, nil
 	default:
-		return reply{}, fmt.Errorf("a refusal that nothing here deserves: %w", err)
+		return reply{}, fmt.Errorf("unexpected error from the server: %w", err)
 	}
 }

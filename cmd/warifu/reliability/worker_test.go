@@ -20,30 +20,30 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// orders are what a worker process is told to do with one delivery.
-type orders struct {
+// workerConfig describes the one delivery that a worker process handles.
+type workerConfig struct {
 	URL, Key        string
 	Consumer, Event string
 	Take            int
 	Lease, Wait     time.Duration
 	Stock           stock
-	DieAt           string // one of the points below, or nowhere
-	Pause           bool   // after the effect, until a line is read and the lease is lost
+	DieAt           string // one of the crash points below
+	Pause           bool   // after the effect, wait for a line on stdin and for the loss of the lease
 }
 
-// Where a worker can die.
+// Crash points of a worker.
 const (
 	afterClaim      = "after claim"
 	afterEffect     = "after effect"
 	afterCompletion = "after completion"
-	nowhere         = ""
+	noCrash         = ""
 )
 
-// report is a line that a worker says.
-type report struct {
-	What     string // one of the below
+// workerReport is a line of a worker's standard output.
+type workerReport struct {
+	Kind     string // one of the constants below
 	Decision string // once done
-	Number   uint32 // of the attempt; with granted
+	Number   uint32 // of the attempt, in a granted report
 	Fence    int64
 	Takeover string
 	Body     string
@@ -55,12 +55,12 @@ type report struct {
 
 // What a worker reports.
 const (
-	wasGranted = "granted"
-	isPaused   = "paused"
-	isDone     = "done"
+	reportGranted = "granted"
+	reportPaused  = "paused"
+	reportDone    = "done"
 )
 
-func say(r report) {
+func printReport(r workerReport) {
 	line, err := json.Marshal(r)
 	if err != nil {
 		panic(err)
@@ -70,52 +70,52 @@ func say(r report) {
 	}
 }
 
-// work is a worker process: it handles one delivery as a consumer would.
-func work(text string) int {
-	var o orders
+// runWorker is the main function of a worker process. It handles one delivery with the SDK.
+func runWorker(text string) int {
+	var o workerConfig
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
-		return failedMain(err)
+		return exitCodeFor(err)
 	}
 	c, err := warifu.New(o.URL, warifu.WithAPIKey(o.Key))
 	if err != nil {
-		return failedMain(err)
+		return exitCodeFor(err)
 	}
 	content := sha256.Sum256(fmt.Appendf(nil, "take %d", o.Take))
 	e := warifu.Event{Consumer: o.Consumer, ID: o.Event, Digests: []warifu.Digest{{Scheme: "sha256/take.v1", Value: content[:]}}}
 	result, err := c.Do(context.Background(), e, o.handle, warifu.WithLease(o.Lease), warifu.WithWait(o.Wait))
-	o.die(afterCompletion)
-	done := report{
-		What: isDone, Decision: decisionOf(&result, err), Body: string(result.Body),
+	o.dieIfAt(afterCompletion)
+	done := workerReport{
+		Kind: reportDone, Decision: decisionOf(&result, err), Body: string(result.Body),
 		Accepted: result.Accepted, Applied: result.Applied,
 	}
 	if err != nil {
 		done.Error = err.Error()
 	}
-	say(done)
+	printReport(done)
 	return 0
 }
 
-func (o *orders) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-	say(report{What: wasGranted, Number: g.Attempt, Fence: g.Fence, Takeover: g.Takeover.String()})
-	o.die(afterClaim)
+func (o *workerConfig) handle(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+	printReport(workerReport{Kind: reportGranted, Number: g.Attempt, Fence: g.Fence, Takeover: g.Takeover.String()})
+	o.dieIfAt(afterClaim)
 	left, err := o.Stock.take(o.Take, fmt.Sprintf("attempt %d, fence %d", g.Attempt, g.Fence))
 	if err != nil {
 		return warifu.Completion{}, err
 	}
-	o.die(afterEffect)
+	o.dieIfAt(afterEffect)
 	if o.Pause {
-		say(report{What: isPaused})
+		printReport(workerReport{Kind: reportPaused})
 		if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil {
 			return warifu.Completion{}, err
 		}
 		<-ctx.Done()
-		say(report{What: isPaused, Cause: context.Cause(ctx).Error()})
+		printReport(workerReport{Kind: reportPaused, Cause: context.Cause(ctx).Error()})
 	}
 	return warifu.Completion{Body: fmt.Appendf(nil, "took %d, left %d, attempt %d", o.Take, left, g.Attempt)}, nil
 }
 
-// die is kill -9, at this very point.
-func (o *orders) die(at string) {
+// dieIfAt sends SIGKILL to this process if it is at its crash point.
+func (o *workerConfig) dieIfAt(at string) {
 	if o.DieAt != at {
 		return
 	}
@@ -151,7 +151,7 @@ type worker struct {
 	read  int // bytes of standard output
 }
 
-func hire(t *testing.T, o orders) *worker {
+func startWorker(t *testing.T, o workerConfig) *worker {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -162,65 +162,65 @@ func hire(t *testing.T, o orders) *worker {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self)
-	cmd.Env = subprocess.Environ(asWorker + "=" + string(text))
+	cmd.Env = subprocess.Environ(workerEnv + "=" + string(text))
 	stdin, err := cmd.StdinPipe()
 	noError(t, err)
 	return &worker{Process: subprocess.MustStart(t, cmd), t: t, stdin: stdin}
 }
 
-// next is the worker's next report; false when it has ended.
-func (w *worker) next() (report, bool) {
+// next returns the worker's next report, or false once it has exited.
+func (w *worker) next() (workerReport, bool) {
 	w.t.Helper()
 	poll.Eventually(w.t, "a worker's report", func() bool { return w.Exited() || strings.Contains(w.Stdout()[w.read:], "\n") })
 	line, _, found := strings.Cut(w.Stdout()[w.read:], "\n")
 	if !found {
-		return report{}, false
+		return workerReport{}, false
 	}
 	w.read += len(line) + 1
-	var r report
+	var r workerReport
 	if err := json.Unmarshal([]byte(line), &r); err != nil {
-		w.t.Fatalf("a worker said %q: %v", line, err)
+		w.t.Fatalf("invalid worker report %q: %v", line, err)
 	}
 	return r, true
 }
 
-// await is the next report, which must be of a kind.
-func (w *worker) await(what string) report {
+// await returns the next report, which must be of the given kind.
+func (w *worker) await(what string) workerReport {
 	w.t.Helper()
 	r, ok := w.next()
-	if !ok || r.What != what {
-		w.t.Fatalf("a worker reports %+v instead of %q", r, what)
+	if !ok || r.Kind != what {
+		w.t.Fatalf("worker report = %+v, want kind %q", r, what)
 	}
 	return r
 }
 
-// delivery is what came of handing an event to a worker.
+// delivery is the outcome of one worker process.
 type delivery struct {
-	granted *report // nil: the handler did not run
-	done    *report // nil: the worker died before it could say so
+	granted *workerReport // nil: the handler did not run
+	done    *workerReport // nil: the worker died before it reported
 }
 
-// finish reads the worker's reports until it ends.
+// finish reads the worker's reports until it exits.
 func (w *worker) finish() delivery {
 	w.t.Helper()
 	var d delivery
 	for r, ok := w.next(); ok; r, ok = w.next() {
-		switch r.What {
-		case wasGranted:
+		switch r.Kind {
+		case reportGranted:
 			d.granted = &r
-		case isDone:
+		case reportDone:
 			d.done = &r
 		default:
-			w.t.Fatalf("a worker reports %+v", r)
+			w.t.Fatalf("unexpected worker report %+v", r)
 		}
 	}
 	if killed := wasKilled(w.Process); (w.ExitCode() != 0 && !killed) || killed != (d.done == nil) {
-		w.t.Fatalf("a worker ended in another way than it was told to: %v; %+v", w.State(), d)
+		w.t.Fatalf("the worker exited with %v after %+v; want either a kill, or a final report and code 0", w.State(), d)
 	}
 	return d
 }
 
-// decision is what the worker was told first, or else in the end.
+// decision is GRANTED if the handler ran, and otherwise the worker's final decision.
 func (d delivery) decision() string {
 	if d.granted != nil {
 		return "GRANTED"

@@ -23,107 +23,103 @@ import (
 )
 
 const (
-	cloneSends = 300 // in each round, which has one crash or lapse and keys of its own
-	cloneData  = "data"
+	powerCutSends   = 300 // per round; each round has new keys and one fault
+	powerCutDataDir = "data"
 )
 
-// TestLinearizableAcrossPowerCuts runs the server in this process, so that
-// the machine can lose what was never synced, and time can be moved: at every
-// crash a random part of the unsynced bytes survives, and at every lapse all
-// leases are over, which hands keys on under REGRANT and holds them under HOLD.
-func TestLinearizableAcrossPowerCuts(t *testing.T) {
+// The server runs in this process, on a simulated disk and clock. Each round has one fault.
+// A power cut keeps a random part of the unsynced bytes. A clock jump expires all leases,
+// which allows takeovers under REGRANT and puts events in doubt under HOLD.
+func TestHistoryIsLinearizableAcrossPowerCutsAndLeaseExpiry(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t)
+	clients := newRandomClients(t)
 	clock := storagetest.NewClock(storagetest.Start)
 	m := bootMachine(t, crashdisk.New(), clock)
-	f.seats[0].give(m)
-	crashes, lapses := 0, 0
-	trouble := func() {
-		if crashes > lapses || crashes == lapses && f.rng.IntN(2) == 0 { // each pair of rounds has both
-			f.lapse(clock)
-			lapses++
+	clients.slots[0].attach(m)
+	crashes, expiries := 0, 0
+	injectFault := func() {
+		if crashes > expiries || crashes == expiries && clients.rng.IntN(2) == 0 { // each pair of rounds has both
+			clients.expireLeases(clock)
+			expiries++
 			return
 		}
-		m = f.crash(m, clock)
+		m = clients.cutPower(m, clock)
 		crashes++
 	}
-	for range repeats(6, 128) {
-		f.play(cloneSends, trouble)
+	for range quickOrSoak(6, 128) {
+		clients.runRound(powerCutSends, injectFault)
 	}
-	answers := slices.Concat(reached, []string{"claim GRANTED after LEASE_LAPSED", "claim IN_DOUBT"})
-	f.encores(answers, trouble)
-	f.settles(clock)
+	responses := slices.Concat(requiredResponses, []string{"claim GRANTED after LEASE_LAPSED", "claim IN_DOUBT"})
+	clients.runUntilSeen(responses, injectFault)
+	clients.requireNoBlockedKey(clock)
 	m.halt()
-	f.history.died(f.seats[0].server)
-	t.Logf("%d crashes, %d lapses", crashes, lapses)
-	f.history.mustBeLinear(t)
-	f.history.mustHave(t, answers)
+	clients.history.serverDied(clients.slots[0].server)
+	t.Logf("%d power cuts, %d lease expiries", crashes, expiries)
+	clients.history.requireLinearizable(t)
+	clients.history.requireResponses(t, responses)
 }
 
-func (s *seat) give(m *machine) { s.client, s.void = m.client, m.dead.Load }
+func (s *serverSlot) attach(m *machine) { s.client, s.crashed = m.client, m.dead.Load }
 
-// lapse moves the clock to where every lease is over. Each key of the round is
-// told so in its history.
-func (f *fleet) lapse(clock *storagetest.Clock) {
+// expireLeases advances the clock past every lease, and records that for each key of the round.
+func (f *randomClients) expireLeases(clock *storagetest.Clock) {
 	call := f.history.now()
 	clock.Advance(leaseLength + time.Second)
 	end := f.history.now()
-	for key := range fleetKeys {
-		o := f.naming(lapse, key)
-		f.history.add(event{client: fleetClients, op: o, call: call, end: max(end, call+1), server: f.seats[0].server})
+	for key := range keysPerRound {
+		o := f.opOnKey(leaseExpiry, key)
+		f.history.add(historyEntry{client: clientCount, op: o, call: call, end: max(end, call+1), server: f.slots[0].server})
 	}
 }
 
-// settles demands that no key is left in progress by what happened: once leases
-// are over, everybody gets an answer that ends the matter or lets them act.
-func (f *fleet) settles(clock *storagetest.Clock) {
+// requireNoBlockedKey checks that once all leases have expired, no claim gets IN_PROGRESS.
+func (f *randomClients) requireNoBlockedKey(clock *storagetest.Clock) {
 	f.t.Helper()
 	clock.Advance(leaseLength + time.Second)
-	for key, events := range f.history.all() {
+	for key, events := range f.history.byKey() {
 		o := events[0].op
-		r, err := send(f.t.Context(), f.seats[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.NewString()})
-		want := []string{"GRANTED", "DUPLICATE", map[string]string{regrant: "GRANTED", hold: "IN_DOUBT"}[o.consumer]}
+		r, err := send(f.t.Context(), f.slots[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.NewString()})
+		want := []string{"GRANTED", "DUPLICATE", map[string]string{regrantConsumer: "GRANTED", holdConsumer: "IN_DOUBT"}[o.consumer]}
 		if err != nil || !slices.Contains(want, r.verdict) {
-			f.t.Errorf("%s, after all faults: %+v %v\n%s", key, r, err, lines(events))
+			f.t.Errorf("%s: claim after all faults = %+v, %v; want one of %v\n%s", key, r, err, want, formatHistory(events))
 		}
 	}
 }
 
-// crash cuts the power: what is answered from now on does not count, and the
-// next machine has what was on the disk.
-func (f *fleet) crash(m *machine, clock *storagetest.Clock) *machine {
+// cutPower discards the machine's later replies, and boots a new one from what its disk kept.
+func (f *randomClients) cutPower(m *machine, clock *storagetest.Clock) *machine {
 	m.dead.Store(true)
 	disk := m.disk.CrashClone(vfs.CrashCloneCfg{
 		UnsyncedDataPercent: []int{0, 0, 30, 70, 100}[f.rng.IntN(5)], RNG: rand.New(rand.NewPCG(f.rng.Uint64(), 1)),
 	})
-	seat := f.seats[0]
-	seat.Lock()
-	defer seat.Unlock()
+	slot := f.slots[0]
+	slot.Lock()
+	defer slot.Unlock()
 	m.halt()
-	f.history.died(seat.server)
+	f.history.serverDied(slot.server)
 	next := bootMachine(f.t, disk, clock)
-	seat.server++
-	seat.give(next)
+	slot.server++
+	slot.attach(next)
 	return next
 }
 
 // machine is a server with its disk.
 type machine struct {
 	disk   *crashdisk.Disk
-	client api
+	client claimClient
 	dead   atomic.Bool // the power was cut
-	halt   func()      // ends everything; once
+	halt   func()      // stops the server and the store; call it once
 }
 
 func bootMachine(t *testing.T, disk *crashdisk.Disk, clock *storagetest.Clock) *machine {
 	t.Helper()
-	store, err := pebble.Open(pebble.Config{Dir: cloneData, FS: disk, Clock: clock.Now})
+	store, err := pebble.Open(pebble.Config{Dir: powerCutDataDir, FS: disk, Clock: clock.Now})
 	if err != nil {
-		t.Fatalf("open what the crash left: %v", err)
+		t.Fatalf("open the store after the power cut: %v", err)
 	}
 	key, stored := tenant.NewKey("test")
 	table, err := tenant.NewTable([]tenant.Config{{ID: 1, Name: "shop", Strict: true, Keys: []tenant.Key{stored}, Consumers: []tenant.ConsumerConfig{
-		{Name: regrant, Window: yearLong}, {Name: hold, Window: yearLong, Hold: true},
+		{Name: regrantConsumer, Window: yearLong}, {Name: holdConsumer, Window: yearLong, Hold: true},
 	}}})
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +134,7 @@ func bootMachine(t *testing.T, disk *crashdisk.Disk, clock *storagetest.Clock) *
 	return m
 }
 
-// yearLong is a redelivery window that no number of lapses reaches the end of.
+// yearLong is a redelivery window that outlasts all the clock jumps.
 const yearLong = 365 * 24 * time.Hour
 
 // runMachine runs the loops until the function that it returns is called.
@@ -153,7 +149,7 @@ func runMachine(t *testing.T, s *server.Server, store *pebble.Store) (halt func(
 		cancel()
 		for range cap(ended) {
 			if err := <-ended; err != nil {
-				t.Errorf("a loop ended with %v", err)
+				t.Errorf("Run returned %v, want nil", err)
 			}
 		}
 		if err := store.Close(); err != nil {

@@ -32,11 +32,11 @@ type serverPool struct {
 func newServerPool(t *testing.T) *serverPool {
 	t.Helper()
 	store, key := testdb.Schema(t), newCredential()
-	(&cluster{t: t, url: store}).migrate(program)
+	(&cluster{t: t, url: store}).migrate(currentProgram)
 	p := &serverPool{t: t, store: store, key: key.text}
 	for i := range 3 {
 		p.addresses = append(p.addresses, freeAddress(t))
-		h := hostOn(t, key, store)
+		h := newHostWithStore(t, key, store)
 		h.set("listen", p.addresses[i])
 		h.set("metrics_listen", "127.0.0.1:0")
 		h.set("store_conns", "4") // other tests share the database server
@@ -54,15 +54,15 @@ func shareOfThird(servers []*process, window time.Duration) float64 {
 	return third / (others + third)
 }
 
-// TestBalancerScaleOut adds a third server under load. The shipped configurations balance each HTTP
-// call. Streams and TCP balancers depend on max_connection_age, which has its default in the long form.
-func TestBalancerScaleOut(t *testing.T) {
+// A third server starts under load. The shipped configurations balance each HTTP call.
+// Streams and TCP balancers depend on max_connection_age, which has its default in a soak run.
+func TestBalancerMovesLoadToANewServer(t *testing.T) {
 	t.Parallel()
 	tcp := []string{"http-request set-header", "#", "mode http", "mode tcp"}
-	long := os.Getenv(soak) != ""
+	long := os.Getenv(soakEnv) != ""
 	for sdk, command := range trafficCommands(t) {
 		isGo, current := strings.HasPrefix(sdk, "Go"), slices.Contains(currentSDKs, sdk)
-		for name, tc := range map[string]scaleOut{
+		for name, tc := range map[string]scaleOutCase{
 			"haproxy": {run: true, start: startHAProxy, transport: "default", streams: current || isGo},
 			"nginx":   {run: true, start: startNginx, transport: "default", streams: current || isGo},
 			"traefik": {run: true, start: startTraefik, transport: "default", streams: current},
@@ -81,14 +81,14 @@ func TestBalancerScaleOut(t *testing.T) {
 	}
 }
 
-type scaleOut struct {
+type scaleOutCase struct {
 	start        startBalancer
-	edits        []string
+	edits        []string // pairs of old and new text in the balancer's configuration
 	transport    string
-	run, streams bool
+	run, streams bool // whether to run the case, and whether its clients should use streams
 }
 
-func (s scaleOut) test(t *testing.T, command []string, long bool) { //nolint:thelper // a subtest
+func (s scaleOutCase) test(t *testing.T, command []string, long bool) { //nolint:thelper // a subtest
 	p := newServerPool(t)
 	window := 10 * time.Second
 	var env []string
@@ -104,9 +104,9 @@ func (s scaleOut) test(t *testing.T, command []string, long bool) { //nolint:the
 	poll.Eventually(t, "the clients use the expected transport", func() bool { return sumMetric(streamsOpen, servers...) > 0 == s.streams })
 
 	servers = append(servers, p.hosts[2].start())
-	began := time.Now()
+	start := time.Now()
 	poll.Eventually(t, "the new server has half its fair share", func() bool { return shareOfThird(servers, window) >= 1.0/6 })
-	t.Logf("half the fair share within %.0f s, then %.0f%% of the claims", time.Since(began).Seconds(), 100*shareOfThird(servers, 2*window))
+	t.Logf("half the fair share within %.0f s, then %.0f%% of the claims", time.Since(start).Seconds(), 100*shareOfThird(servers, 2*window))
 	if s.streams {
 		poll.Eventually(t, "the new server has a stream", func() bool { return sumMetric(streamsOpen, servers[2]) > 0 })
 	}
@@ -114,7 +114,7 @@ func (s scaleOut) test(t *testing.T, command []string, long bool) { //nolint:the
 }
 
 // eachBalancerAndSDK is like eachBalancer, with a subtest for each of this checkout's SDKs. They run
-// separately, because a server does not tell whose streams it has.
+// separately, because a server's metrics do not show which SDK opened a stream.
 func eachBalancerAndSDK(t *testing.T, test func(t *testing.T, start startBalancer, command []string)) {
 	t.Helper()
 	commands := trafficCommands(t)                            // before t.Parallel, because two builds of a release would collide
@@ -128,9 +128,9 @@ func eachBalancerAndSDK(t *testing.T, test func(t *testing.T, start startBalance
 	})
 }
 
-// TestBalancerFrozenServer stops one of three servers under load, without closing its sockets. The
-// long form adds the released SDKs, and logs the throughput in each second.
-func TestBalancerFrozenServer(t *testing.T) {
+// One of three servers is stopped under load, without closing its sockets. No event may fail
+// or run twice. A soak run adds the released SDKs, and logs the throughput in each second.
+func TestBalancerRemovesAFrozenServerWithoutFailedEvents(t *testing.T) {
 	released := trafficCommands(t)
 	for _, sdk := range currentSDKs {
 		delete(released, sdk)
@@ -165,22 +165,22 @@ func TestBalancerFrozenServer(t *testing.T) {
 	})
 }
 
-// TestBalancerDrainsStreams shuts one of two servers down under load.
-func TestBalancerDrainsStreams(t *testing.T) {
+// One of two servers shuts down under load. No event may fail or run twice.
+func TestBalancerMovesStreamsOffAServerThatShutsDown(t *testing.T) {
 	eachBalancerAndSDK(t, func(t *testing.T, start startBalancer, command []string) { //nolint:thelper // a subtest
 		p := newServerPool(t)
 		p.hosts[1].set("drain_delay", "3s")
-		stays, leaves := p.hosts[0].start(), p.hosts[1].start()
+		remaining, stopping := p.hosts[0].start(), p.hosts[1].start()
 		traffic := start(t, p.addresses[:2]).startTraffic(command, p.key, "default")
-		poll.Eventually(t, "the server has a stream", func() bool { return sumMetric(streamsOpen, leaves) > 0 })
-		leaves.mustStop()
-		poll.Eventually(t, "the other server has the streams", func() bool { return sumMetric(streamsOpen, stays) >= 4 })
+		poll.Eventually(t, "the server has a stream", func() bool { return sumMetric(streamsOpen, stopping) > 0 })
+		stopping.mustStop()
+		poll.Eventually(t, "the other server has the streams", func() bool { return sumMetric(streamsOpen, remaining) >= 4 })
 		traffic.await(300)
 		traffic.finish()
 	})
 }
 
-// TestBalancerKeepsASlowCallOnItsStream delays the database for longer than a stream may be silent.
+// A table lock delays one claim for longer than a stream may be silent. The client does not retry.
 // HAProxy applies its server timeout to a stream, and gets one as short as nginx's here.
 func TestBalancerKeepsASlowCallOnItsStream(t *testing.T) {
 	skipBalancersIfShort(t)
@@ -188,12 +188,12 @@ func TestBalancerKeepsASlowCallOnItsStream(t *testing.T) {
 	for name, edits := range map[string][]string{"nginx": nil, "haproxy": {"timeout server 45s", "timeout server 2s"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			keepSlowCall(t, balancers[name], edits)
+			checkSlowCallSucceeds(t, balancers[name], edits)
 		})
 	}
 }
 
-func keepSlowCall(t *testing.T, start startBalancer, edits []string) { //nolint:thelper // a subtest
+func checkSlowCallSucceeds(t *testing.T, start startBalancer, edits []string) { //nolint:thelper // a subtest
 	p := newServerPool(t)
 	p.hosts[0].set("store_lock_timeout", "4s")
 	server := p.hosts[0].start()
@@ -205,7 +205,7 @@ func keepSlowCall(t *testing.T, start startBalancer, edits []string) { //nolint:
 	noError(t, err)
 	defer func() { noError(t, db.Close(t.Context())) }()
 	claim := func() {
-		_, err := client.Claim(t.Context(), warifu.Event{Consumer: regrant, ID: rand.Text()})
+		_, err := client.Claim(t.Context(), warifu.Event{Consumer: regrantConsumer, ID: rand.Text()})
 		noError(t, err)
 	}
 	poll.Eventually(t, "the client has a stream", func() bool {
@@ -228,7 +228,7 @@ func keepSlowCall(t *testing.T, start startBalancer, edits []string) { //nolint:
 
 func logThroughput(t *testing.T, phase string, clients map[string]*sdkTraffic, seconds int) {
 	t.Helper()
-	if os.Getenv(soak) == "" {
+	if os.Getenv(soakEnv) == "" {
 		return
 	}
 	rates := map[string][]int64{}

@@ -12,6 +12,11 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// After a failover that loses commits, a server sets a restore mark. Claims of earlier events then
+// get RESTORED, and TOO_OLD once an operator accepts the loss.
+//
+// Here the failover loses two completions. The claims that wait for those events must not take
+// over when the leases expire.
 func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 	t.Parallel()
 	// The lease ends after the servers have recovered, so that no outage ends a wait early.
@@ -19,8 +24,8 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 	for _, filter := range []string{"on", "off"} {
 		t.Run("filter "+filter, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
-			waitFor := func(e testEvent, client *team) (wait func()) {
+			r := newReplicatedInstallation(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
+			waitFor := func(e testEvent, client *tenantClient) (wait func()) {
 				claim := e.newClaim()
 				claim.Wait = durationpb.New(30 * time.Second)
 				return sendInBackground(t, func(ctx context.Context) {
@@ -51,15 +56,17 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 	}
 }
 
+// The failover loses each event's second attempt and its completion. A late release by the first
+// attempt must not make the event claimable again.
 func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
+	r := newReplicatedInstallation(t, false, "mark")
 	client, admin := r.clients[0], r.operatorAt(r.servers[0])
 	release := func(o op) {
 		o.kind = releaseCall
 		got := (&ackLedger{t: t, clients: r.clients}).resend(t.Context(), o)
 		if got.verdict != "OK" && got.verdict != "STALE" {
-			t.Fatalf("%v: got %+v", o, got)
+			t.Fatalf("%v: got %+v, want OK or STALE", o, got)
 		}
 	}
 	resent, slow := datedEvent("resent release"), datedEvent("slow release")
@@ -78,24 +85,26 @@ func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 	for _, e := range []testEvent{resent, slow} {
 		client.wantDecision("after the release", e, "RESTORED")
 	}
-	admin.accept()
+	admin.acceptMark()
 	for _, e := range []testEvent{resent, slow} {
 		client.wantDecision("after the acceptance", e, "TOO_OLD")
 	}
 }
 
+// An operator withdraws a mark that one server set on suspicion. A second server then finds that
+// its own commit is missing, and sets the mark again. A second withdrawal is final.
 func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
-	s := newSite(t, db.url, 2)
+	s := newInstallation(t, db.url, 2)
 	for _, h := range s.hosts {
 		h.set("on_history_loss", "mark")
 	}
-	servers := s.open()
+	servers := s.bootstrapAndStart()
 	s.change("tenants", "create", "acme")
-	key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
-	admin, bystander, witness := s.operatorAt(servers[0]), servers[0].team(key), servers[1].team(key)
-	awaitGrants([]*team{bystander, witness})
+	key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	admin, bystander, witness := s.operatorAt(servers[0]), servers[0].clientWithKey(key), servers[1].clientWithKey(key)
+	awaitGrants([]*tenantClient{bystander, witness})
 
 	// The dump has all of the first server's records, so that server only suspects a loss.
 	dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
@@ -103,24 +112,24 @@ func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
 	lost := datedEvent("lost")
 	witness.mustRun(lost)
 	servers[1].pause()
-	admin.within("pg_restore to get its locks", func(ctx context.Context) error {
+	admin.eventually("pg_restore to get its locks", func(ctx context.Context) error {
 		_, err := db.database.Run(ctx, dump, "pg_restore", "--clean", "--single-transaction", "--dbname", db.url)
 		return err
 	})
 	withdrawn := admin.awaitOpenMark()
-	admin.insist("restore", "withdraw")
+	admin.changeWithRetry("restore", "withdraw")
 	servers[1].resume()
 
 	witness.wantDecision("after the proof", lost, "RESTORED")
-	mark := admin.mark()
+	mark := admin.restoreMark()
 	if !isOpen(mark) || !mark.GetProvisional() || !mark.GetAt().AsTime().Equal(withdrawn.GetAt().AsTime()) {
 		t.Fatalf("the mark is {%v}, want an open provisional one with the time of {%v}", mark, withdrawn)
 	}
 	bystander.wantDecision("on the other server", lost, "RESTORED")
 
-	admin.insist("restore", "withdraw")
-	awaitGrants([]*team{bystander, witness})
-	if mark := admin.mark(); mark.GetState() != warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN {
+	admin.changeWithRetry("restore", "withdraw")
+	awaitGrants([]*tenantClient{bystander, witness})
+	if mark := admin.restoreMark(); mark.GetState() != warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN {
 		t.Errorf("after a second withdrawal the mark is {%v}, want it withdrawn", mark)
 	}
 }
@@ -129,11 +138,11 @@ func TestStartingServerGivesTheOthersTimeToSetAMark(t *testing.T) {
 	t.Parallel()
 	// A running server notices a loss within half a second, and gets a second to report it.
 	const reportTime = 1500 * time.Millisecond
-	s := newSite(t, newDatabase(t).url, 1)
+	s := newInstallation(t, newDatabase(t).url, 1)
 	s.hosts[0].set("on_history_loss", "mark")
-	began := time.Now()
+	start := time.Now()
 	s.hosts[0].start()
-	if took := time.Since(began); took < reportTime {
+	if took := time.Since(start); took < reportTime {
 		t.Errorf("the server was ready after %v, want at least %v", took, reportTime)
 	}
 }
