@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-func TestSleep(t *testing.T) {
+func TestSleepEndsEarlyWithTheContextsCause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cause := errors.New("shutting down")
@@ -27,7 +27,7 @@ func TestSleep(t *testing.T) {
 	})
 }
 
-func TestExponential(t *testing.T) {
+func TestExponentialDoublesUpToTheLimitWithoutOverflow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		base, limit time.Duration
@@ -50,7 +50,7 @@ func TestExponential(t *testing.T) {
 	}
 }
 
-func TestJitter(t *testing.T) {
+func TestJitterInterpolatesBetweenItsBounds(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		from, to time.Duration

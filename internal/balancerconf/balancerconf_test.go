@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// write adapts a shipped load balancer configuration for a local test. It must refuse to write one that
+// still has an example address, here put back by an edit.
 func TestShippedFilesGetLocalBackends(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"haproxy.cfg", "nginx.conf", "traefik-dynamic.yml", "Caddyfile"} {

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// checkout is a git repository with a committed copy of .ci/changed and its rules.
+// checkout is a git repository with a committed copy of .ci/changed and its rules. That script prints the
+// CI steps that the changes since a base commit cannot affect.
 type checkout struct {
 	t     *testing.T
 	dir   string
@@ -81,7 +82,7 @@ func (c *checkout) selected() []string {
 	skipped := strings.Fields(string(out))
 	for _, step := range skipped {
 		if !strings.Contains(stderr.String(), "skip    "+step+" ") {
-			c.t.Errorf("the script skips %s without saying so:\n%s", step, &stderr)
+			c.t.Errorf("the script skips %s without reporting it:\n%s", step, &stderr)
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(c.steps), func(step string) bool { return slices.Contains(skipped, step) })

@@ -28,6 +28,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// .ci/steps runs its arguments, called lanes, in parallel. A lane is a list of make targets that run in
+// order and stop at the first failure.
 func TestStepsFailIfAnyLaneFails(t *testing.T) {
 	t.Parallel()
 	const makefile = "good: ; @touch good\nbad: ; @false\nlater: ; @touch later\n"
@@ -45,7 +47,7 @@ func TestStepsFailIfAnyLaneFails(t *testing.T) {
 		out, err := script(t, dir, "steps", tc.lanes...).CombinedOutput()
 		_, laterErr := os.Stat(filepath.Join(dir, "later"))
 		if (err == nil) != tc.pass || (laterErr == nil) != tc.pass {
-			t.Errorf("%q: error %v, last target ran: %v\n%s", tc.lanes, err, laterErr == nil, out)
+			t.Errorf("%q: error %v, last target ran: %v; want success and the last target = %v\n%s", tc.lanes, err, laterErr == nil, tc.pass, out)
 		}
 	}
 }
@@ -118,7 +120,7 @@ func runFailingStep(t *testing.T, output string) string {
 	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), []byte(makefile), 0o600))
 	out, err := cmd.CombinedOutput()
 	if err == nil {
-		t.Error("the script succeeded")
+		t.Error("the script succeeded although a step failed")
 	}
 	return string(out)
 }

@@ -28,6 +28,7 @@ func tierProblems(source string) []string {
 	return problems
 }
 
+// A tier is a set of tests that one make target runs. A test that skips must name the tier that runs it.
 func TestEveryTestHasATier(t *testing.T) {
 	t.Parallel()
 	for _, name := range goFiles(t) {
@@ -40,7 +41,7 @@ func TestEveryTestHasATier(t *testing.T) {
 	}
 }
 
-func TestTierProblems(t *testing.T) {
+func TestTierProblemsFlagsUnnamedSkipsAndUnreachableFiles(t *testing.T) {
 	t.Parallel()
 	for source, want := range map[string]int{
 		`t.Skip("integration tier: needs Redis")`:     0,

@@ -13,6 +13,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// A tier is a make target that runs a set of checks, called steps. These tests use dry runs of make to
+// verify that no check is left out of every tier.
+
 // notSteps are the make targets that no tier has to run.
 var notSteps = strings.Fields(`
 	help clean run demo-nats set-version

@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/internal/cowmap"
 )
 
+// Each step clones an earlier map and changes the clone. Built-in maps serve as the model.
 func TestWritesToACloneLeaveEarlierMapsUnchanged(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -37,7 +38,7 @@ func TestWritesToACloneLeaveEarlierMapsUnchanged(t *testing.T) {
 			for key := range 800 {
 				value, has := want[i][key]
 				if found, ok := m.Lookup(key); found != value || ok != has {
-					t.Fatalf("map %d has %d, %v for %d", i, found, ok, key)
+					t.Fatalf("map %d: Lookup(%d) = %d, %v; want %d, %v", i, key, found, ok, value, has)
 				}
 			}
 		}
@@ -50,6 +51,6 @@ func TestLookupDoesNotAllocate(t *testing.T) {
 		m.Set(strconv.Itoa(n), n)
 	}
 	if n := testing.AllocsPerRun(100, func() { m.Get("17") }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Get made %v allocations, want 0", n)
 	}
 }

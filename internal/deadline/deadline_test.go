@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-func TestEndsLikeWithDeadline(t *testing.T) {
+// At returns a context that starts its timer only when Done is called. Whether or not that
+// happens, it must end with the same error and cause as one from context.WithDeadline.
+func TestLazyContextEndsLikeWithDeadline(t *testing.T) {
 	t.Parallel()
 	type key struct{}
 	for name, row := range map[string]struct {
@@ -36,14 +38,14 @@ func TestEndsLikeWithDeadline(t *testing.T) {
 				<-c.Done()
 				cancel(io.ErrClosedPipe) // too late to change the result
 				if !errors.Is(err, row.err) || !errors.Is(context.Cause(c), row.cause) || c.Value(key{}) != "kept" {
-					t.Errorf("%s, watched %v: error %v, cause %v, value %v", name, watched, err, context.Cause(c), c.Value(key{}))
+					t.Errorf("%s, watched %v: error %v, cause %v, value %v; want %v, %v and kept", name, watched, err, context.Cause(c), c.Value(key{}), row.err, row.cause)
 				}
 			})
 		}
 	}
 }
 
-func TestKeepsAnEarlierDeadline(t *testing.T) {
+func TestParentsEarlierDeadlineWins(t *testing.T) {
 	t.Parallel()
 	want := time.Now().Add(time.Minute)
 	if got, _ := At(At(context.Background(), want), want.Add(time.Hour)).Deadline(); !got.Equal(want) {

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-func issued(id string) string {
+// validKey returns an API key with a correct checksum.
+func validKey(id string) string {
 	body := "wf_test_" + id + "_secret"
 	return fmt.Sprintf("%s_%08x", body, crc32.ChecksumIEEE([]byte(body)))
 }
@@ -39,6 +40,7 @@ func open(t *testing.T, path string) (*File, *bytes.Buffer) {
 	return f, &log
 }
 
+// wantKey waits until the file is due to be reread, and checks the key.
 func wantKey(t *testing.T, f *File, want string) {
 	t.Helper()
 	time.Sleep(rereadInterval)
@@ -47,68 +49,71 @@ func wantKey(t *testing.T, f *File, want string) {
 	}
 }
 
-func TestFollowsASecretVolume(t *testing.T) {
+// Kubernetes updates a secret volume by replacing the ..data link. The second key is in UTF-16.
+func TestKeyIsReloadedWhenASecretVolumeChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := func(name string) string { return filepath.Join(t.TempDir(), name) }
 		first, second, dir := in("key"), in("key"), t.TempDir()
-		write(t, first, issued("a")+"\n")
-		write(t, second, "\xff\xfe"+strings.Join(strings.Split(issued("b")+"\r\n", ""), "\x00")+"\x00")
+		write(t, first, validKey("a")+"\n")
+		write(t, second, "\xff\xfe"+strings.Join(strings.Split(validKey("b")+"\r\n", ""), "\x00")+"\x00")
 		must(t, os.Symlink(filepath.Dir(first), dir+"/..data"))
 		must(t, os.Symlink("..data/key", dir+"/key"))
 		f, _ := open(t, dir+"/key")
-		wantKey(t, f, issued("a"))
+		wantKey(t, f, validKey("a"))
 		must(t, os.Symlink(filepath.Dir(second), dir+"/..data_tmp"))
 		must(t, os.Rename(dir+"/..data_tmp", dir+"/..data"))
-		wantKey(t, f, issued("b"))
+		wantKey(t, f, validKey("b"))
 	})
 }
 
-func TestKeepsTheLastCompleteKey(t *testing.T) {
+func TestMissingOrHalfWrittenFileKeepsTheLastKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "key")
-		write(t, path, issued("a"))
+		write(t, path, validKey("a"))
 		f, log := open(t, path)
 		must(t, os.Remove(path))
-		wantKey(t, f, issued("a"))
-		for n := range len(issued("b")) {
-			write(t, path, issued("b")[:n])
-			wantKey(t, f, issued("a"))
+		wantKey(t, f, validKey("a"))
+		for n := range len(validKey("b")) {
+			write(t, path, validKey("b")[:n])
+			wantKey(t, f, validKey("a"))
 		}
-		if other, ok := f.Instead(issued("a")); ok {
-			t.Errorf("offered %q", other)
+		if other, ok := f.Instead(validKey("a")); ok {
+			t.Errorf("Instead offered %q, want no other key", other)
 		}
-		write(t, path, issued("b"))
-		wantKey(t, f, issued("b"))
+		write(t, path, validKey("b"))
+		wantKey(t, f, validKey("b"))
 		if text := log.String(); strings.Count(text, "level=WARN") != 1 || strings.Contains(text, "secret") {
 			t.Errorf("want one warning and no key in:\n%s", text)
 		}
 	})
 }
 
+// A client calls Instead after a server has refused a key. The old key is a fallback, because
+// a server may not have loaded the new one yet.
 func TestInsteadOffersTheNewKeyAndBrieflyTheOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "key")
-		write(t, path, issued("a"))
+		write(t, path, validKey("a"))
 		f, _ := open(t, path)
-		write(t, path, issued("b"))
+		write(t, path, validKey("b"))
 		for _, pair := range [][2]string{{"a", "b"}, {"b", "a"}, {"a", "b"}} {
-			if got, ok := f.Instead(issued(pair[0])); !ok || got != issued(pair[1]) {
-				t.Errorf("instead of %s: %q, %t", pair[0], got, ok)
+			if got, ok := f.Instead(validKey(pair[0])); !ok || got != validKey(pair[1]) {
+				t.Errorf("Instead(key %s) = %q, %t; want key %s", pair[0], got, ok, pair[1])
 			}
 		}
 		time.Sleep(previousKept)
-		if got, ok := f.Instead(issued("b")); ok {
-			t.Errorf("still offers %q", got)
+		if got, ok := f.Instead(validKey("b")); ok {
+			t.Errorf("Instead offered %q after the fallback period, want no key", got)
 		}
 	})
 }
 
-func TestOpenNeedsAKey(t *testing.T) {
+func TestOpenRejectsAFileWithoutAValidKey(t *testing.T) {
 	for _, text := range []string{"", " \n", "two words", strings.Repeat("k", bytesMax+1)} {
 		path := filepath.Join(t.TempDir(), "key")
 		write(t, path, text)
 		if _, err := Open(path, time.Now, slog.Default()); err == nil {
-			t.Errorf("accepted %.20q", text)
+			t.Errorf("Open accepted a file containing %.20q", text)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func TestEventuallyFailsOnlyAfterTheTimeout(t *testing.T) {
 			start := time.Now()
 			poll.Eventually(&r, "the delay", func() bool { return time.Since(start) >= delay })
 			if r.failed != wantFailure {
-				t.Errorf("condition true after %v: failed = %v", delay, r.failed)
+				t.Errorf("condition true after %v: failed = %v, want %v", delay, r.failed, wantFailure)
 			}
 		}
 	})

@@ -27,13 +27,13 @@ func TestLargeFileIsRefusedUnread(t *testing.T) {
 	t.Parallel()
 	f := sparseFile(t, 600<<20)
 	if _, err := All(f, 256<<20); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("got %v", err)
+		t.Errorf("All = %v, want ErrTooLarge", err)
 	}
 	if read, err := f.Seek(0, io.SeekCurrent); read != 0 || err != nil {
-		t.Errorf("read %d bytes: %v", read, err)
+		t.Errorf("file offset = %d, %v; want 0", read, err)
 	}
 	if _, err := File(f.Name(), 1); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), f.Name()) {
-		t.Errorf("by name: %v", err)
+		t.Errorf("File = %v, want ErrTooLarge with the file's name", err)
 	}
 }
 
@@ -44,7 +44,7 @@ func TestOnlyTheUnreadPartOfAFileCounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if data, err := All(f, 100); len(data) != 100 || err != nil {
-		t.Errorf("got %d bytes, %v", len(data), err)
+		t.Errorf("got %d bytes, %v; want the last 100", len(data), err)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestEndlessStreamIsReadOnlyToTheLimit(t *testing.T) {
 	t.Parallel()
 	var source endless
 	if _, err := All(&source, 100_000); !errors.Is(err, ErrTooLarge) || source.read != 100_001 {
-		t.Errorf("got %v after %d bytes", err, source.read)
+		t.Errorf("got %v after %d bytes, want ErrTooLarge one byte past the limit", err, source.read)
 	}
 }
 
@@ -69,13 +69,13 @@ func TestStreamUpToTheLimitIsReadWhole(t *testing.T) {
 	text := strings.Repeat("0123456789", limit)
 	for _, size := range []int{0, 1, chunkBytesMin, chunkBytesMin + 1, limit - 1, limit} {
 		if data, err := All(iotest.HalfReader(strings.NewReader(text[:size])), limit); string(data) != text[:size] || err != nil {
-			t.Errorf("%d bytes: got %d, %v", size, len(data), err)
+			t.Errorf("stream of %d bytes: got %d, %v; want all of them", size, len(data), err)
 		}
 	}
 	if _, err := All(iotest.DataErrReader(strings.NewReader(text[:limit+1])), limit); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("one byte more: %v", err)
+		t.Errorf("one byte over the limit: %v, want ErrTooLarge", err)
 	}
 	if _, err := All(iotest.ErrReader(io.ErrUnexpectedEOF), limit); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("a broken stream: %v", err)
+		t.Errorf("failing stream: %v, want its error", err)
 	}
 }

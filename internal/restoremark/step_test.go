@@ -12,19 +12,22 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// A restore mark is a time before which the store may have lost records. A server that suspects or proves a
+// loss sets a provisional mark, and an operator sets an open one. An operator then accepts or withdraws it.
+//
 // The inputs of these tests concern a loss between the times 100 and 200, and start at 1000.
 var (
-	setMark    = Input{Kind: Set, At: 200}
-	acceptMark = Input{Kind: Accept}
-	cutSkew    = Input{Kind: Accept, Skew: new(time.Second)}
-	withdraw   = Input{Kind: Withdraw}
-	suspect    = Input{Kind: ReportLoss, At: 200, LastWrite: 100}
+	setMark        = Input{Kind: Set, At: 200}
+	acceptMark     = Input{Kind: Accept}
+	acceptWithSkew = Input{Kind: Accept, Skew: new(time.Second)}
+	withdraw       = Input{Kind: Withdraw}
+	suspect        = Input{Kind: ReportLoss, At: 200, LastWrite: 100}
 	// A server that was paused dates the end of the loss by when it woke.
 	prove = Input{Kind: ReportLoss, At: 900, LastWrite: 100, Confirmed: true}
 )
 
-// play returns the mark after the inputs, and the result of the last one.
-func play(inputs ...Input) (m *Mark, last Effects, err error) {
+// applyAll returns the mark after the inputs, and the result of the last one.
+func applyAll(inputs ...Input) (m *Mark, last Effects, err error) {
 	for i, in := range inputs {
 		in.Now = claim.Time(1000 + 10*i)
 		if last, err = Step(m, &in); last.Next != nil {
@@ -34,15 +37,15 @@ func play(inputs ...Input) (m *Mark, last Effects, err error) {
 	return m, last, err
 }
 
-func TestTransitions(t *testing.T) {
+func TestStepGivesEachSequenceOfInputsItsStateAndEffects(t *testing.T) {
 	t.Parallel()
 	laterLoss := Input{Kind: ReportLoss, At: 1016, LastWrite: 1015, Confirmed: true}
 	for name, c := range map[string]struct {
 		inputs []Input
 		state  State
-		at     claim.Time
-		writes bool
-		report Report
+		at     claim.Time // the mark's time
+		writes bool       // the last input changes the stored mark
+		report Report     // what the last input reports to the operator
 		err    error
 	}{
 		"an operator marks":               {[]Input{setMark}, Open, 200, true, NoReport, nil},
@@ -51,8 +54,8 @@ func TestTransitions(t *testing.T) {
 		"a report under an open mark":     {[]Input{setMark, prove}, Open, 200, false, LossFound, nil},
 		"proof of a suspicion":            {[]Input{suspect, prove}, Provisional, 200, false, LossConfirmed, nil},
 		"acceptance":                      {[]Input{suspect, acceptMark}, Accepted, 200, true, NoReport, nil},
-		"a repeated acceptance":           {[]Input{suspect, cutSkew, cutSkew}, Accepted, 200, false, NoReport, nil},
-		"a new skew":                      {[]Input{suspect, acceptMark, cutSkew}, Accepted, 200, true, NoReport, nil},
+		"a repeated acceptance":           {[]Input{suspect, acceptWithSkew, acceptWithSkew}, Accepted, 200, false, NoReport, nil},
+		"a new skew":                      {[]Input{suspect, acceptMark, acceptWithSkew}, Accepted, 200, true, NoReport, nil},
 		"proof after the acceptance":      {[]Input{suspect, acceptMark, prove}, Accepted, 200, false, NoReport, nil},
 		"withdrawal":                      {[]Input{suspect, withdraw}, Withdrawn, NoHorizon, true, NoReport, nil},
 		"acceptance after the withdrawal": {[]Input{suspect, withdraw, acceptMark}, Withdrawn, NoHorizon, false, NoReport, nil},
@@ -69,7 +72,7 @@ func TestTransitions(t *testing.T) {
 		"a clock that is behind":          {[]Input{setMark, {Kind: Accept, ClockBehind: true}}, Open, 200, false, NoReport, ErrClockBehind},
 		"a corrected clock":               {[]Input{{Kind: Set, At: 200, ClockBehind: true}, acceptMark}, Accepted, 1010, true, NoReport, nil},
 	} {
-		m, last, err := play(c.inputs...)
+		m, last, err := applyAll(c.inputs...)
 		if StateOf(m) != c.state || m != nil && m.At != c.at || (last.Next != nil) != c.writes || last.Report != c.report || !errors.Is(err, c.err) {
 			t.Errorf("%s: got state %d, mark %+v, effects %+v and error %v; want %+v", name, StateOf(m), m, last, err, c)
 		}
@@ -97,10 +100,10 @@ func TestAllShortHistoriesKeepTheInvariants(t *testing.T) {
 	const depth = 5
 	var explore func(history []Input)
 	explore = func(history []Input) {
-		before, _, _ := play(history...)
-		for _, in := range []Input{setMark, acceptMark, cutSkew, withdraw, suspect, prove} {
+		before, _, _ := applyAll(history...)
+		for _, in := range []Input{setMark, acceptMark, acceptWithSkew, withdraw, suspect, prove} {
 			next := slices.Concat(history, []Input{in})
-			after, _, _ := play(next...)
+			after, _, _ := applyAll(next...)
 			if err := checkStep(before, &in, after); err != nil {
 				t.Fatalf("%v after %+v", err, next)
 			}

@@ -10,6 +10,6 @@ func TestKillEndsGrandchildren(t *testing.T) {
 	p.MustAwaitOutput(t, "started")
 	p.Kill()
 	if p.State().String() != "signal: killed" {
-		t.Errorf("state = %v", p.State())
+		t.Errorf("state = %v, want signal: killed", p.State())
 	}
 }

@@ -18,11 +18,11 @@ func TestStopSendsSIGTERMAndKeepsBothStreams(t *testing.T) {
 	must(t, err)
 	p := MustStart(t, cmd)
 	if port := p.MustAwaitOutput(t, `port (\d+)\n`); port != "81" || p.ExitCode() != -1 {
-		t.Fatalf("port %q, exit code %d", port, p.ExitCode())
+		t.Fatalf("port %q, exit code %d; want 81 and -1 (still running)", port, p.ExitCode())
 	}
 	p.Stop()
 	if p.ExitCode() != 7 || p.Stdout() != "bye\n" || p.Stderr() != "port 81\n" || p.Output() != "port 81\nbye\n" {
-		t.Errorf("exit code %d, stdout %q, stderr %q, output %q", p.ExitCode(), p.Stdout(), p.Stderr(), p.Output())
+		t.Errorf("exit code %d, stdout %q, stderr %q, output %q; want 7, each stream's line, and both lines in order", p.ExitCode(), p.Stdout(), p.Stderr(), p.Output())
 	}
 }
 
@@ -54,7 +54,7 @@ func TestOutputWithoutLineBreaksIsBounded(t *testing.T) {
 	p := MustStart(t, shell("printf first; head -c "+strconv.Itoa(8*keptBytes)+" /dev/zero; printf last"))
 	p.MustAwaitExit(t)
 	if got := p.Output(); strings.ReplaceAll(got, "\x00", "") != "first"+gapMarker+"last" || len(got) > 4*keptBytes {
-		t.Errorf("kept %d bytes", len(got))
+		t.Errorf("kept %d bytes, want the start and the end around a gap marker, within 4 times keptBytes", len(got))
 	}
 }
 
@@ -63,7 +63,7 @@ func TestAwaitFailsWithStatusAndOutputWhenProcessExits(t *testing.T) {
 	p := MustStart(t, shell("echo no such port >&2; exit 3"))
 	err := p.Await(t.Context(), "to be ready", func() bool { return false })
 	if err == nil || !strings.Contains(err.Error(), "no such port") || !strings.Contains(err.Error(), "exit status 3") {
-		t.Errorf("error = %v", err)
+		t.Errorf("error = %v, want the process's output and exit status", err)
 	}
 	p.MustAwaitOutput(t, "no such port") // output from before the exit still counts
 }
@@ -73,11 +73,11 @@ func TestLongOutputKeepsBeginningAndEnd(t *testing.T) {
 	var b buffer
 	for _, text := range []string{"first", strings.Repeat(".", 4*keptBytes), "last"} {
 		if n, err := b.Write([]byte(text)); n != len(text) || err != nil {
-			t.Fatalf("Write = %d, %v", n, err)
+			t.Fatalf("Write = %d, %v; want the full length and no error", n, err)
 		}
 	}
 	if got := strings.ReplaceAll(b.String(), ".", ""); got != "first"+gapMarker+"last" || len(b.String()) > 3*keptBytes {
-		t.Errorf("kept %d bytes: %q", len(b.String()), got)
+		t.Errorf("kept %d bytes: %q; want the start and the end around a gap marker, within 3 times keptBytes", len(b.String()), got)
 	}
 }
 

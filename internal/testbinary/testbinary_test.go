@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-func TestSourcesCoverTheProgram(t *testing.T) {
+// Tests that run the warifu binary open its source files, so that go test reruns them after a change.
+func TestSourcesIncludeEveryKindOfInputToTheBinary(t *testing.T) {
 	t.Parallel()
 	root, err := moduleDir()
 	if err != nil {

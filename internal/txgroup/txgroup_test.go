@@ -9,17 +9,19 @@ import (
 	"time"
 )
 
-func TestMembersWaitForTheLast(t *testing.T) {
+// Two of three members join at once. The group must run once, as soon as the last member joins or
+// leaves, or after its maximum wait of a second. Every member that joined gets the run's error.
+func TestGroupRunsOnceTheLastMemberJoinsLeavesOrIsLate(t *testing.T) {
 	for name, c := range map[string]struct {
-		parts  int
-		waited time.Duration
+		members int
+		waited  time.Duration
 	}{"joins": {3, 0}, "leaves": {2, 0}, "is late": {2, time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
 			var runs []int
 			run := func(all []any) error { runs = append(runs, len(all)); return io.EOF }
 			join := func(m *Member) {
 				if joined, err := m.Join(name, run); !joined || !errors.Is(err, io.EOF) {
-					t.Errorf("%s: joined %v, %v", name, joined, err)
+					t.Errorf("%s: Join = %v, %v; want true and the run's error", name, joined, err)
 				}
 			}
 			first, start := New(time.Second), time.Now()
@@ -42,8 +44,8 @@ func TestMembersWaitForTheLast(t *testing.T) {
 					t.Errorf("%s: joined a group that has ended", name)
 				}
 			}
-			if waited := time.Since(start); len(runs) != 1 || runs[0] != c.parts || waited != c.waited {
-				t.Errorf("%s: ran %v after %v, want %+v", name, runs, waited, c)
+			if waited := time.Since(start); len(runs) != 1 || runs[0] != c.members || waited != c.waited {
+				t.Errorf("%s: group sizes %v after %v, want one run with %+v", name, runs, waited, c)
 			}
 		})
 	}

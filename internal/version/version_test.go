@@ -2,6 +2,7 @@ package version
 
 import "testing"
 
+// The module version comes from the Go build information. Any other build gets a +dev suffix.
 func TestOnlyTheTaggedModuleIsARelease(t *testing.T) {
 	t.Parallel()
 	const release = "v" + Number

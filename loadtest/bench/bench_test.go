@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// TestMain makes the test binary a child, as the command is one.
+// TestMain lets the test binary act as the benchmark's child process.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == childArgument {
 		main()
@@ -37,33 +37,33 @@ func TestBloomFilterExperimentTurnsTheFilterOnAndOff(t *testing.T) {
 	}
 	for _, side := range r.Order {
 		if len(r.Samples[side]) != 1 || r.Samples[side][0].Ops == 0 {
-			t.Errorf("%s: %s: %+v", e.name, side, r.Samples[side])
+			t.Errorf("%s: samples of side %s = %+v, want one with operations", e.name, side, r.Samples[side])
 		}
 	}
-	with := r.Samples[r.Order[0]][0].Extra
-	if with[skippedPercent] < 90 || with["filter_keys"] < 2000 {
-		t.Errorf("with the filter: %v", with)
+	withFilter := r.Samples[r.Order[0]][0].Extra
+	if withFilter[skippedPercent] < 90 || withFilter["filter_keys"] < 2000 {
+		t.Errorf("with the filter: %v, want at least 90%% of reads skipped and 2000 keys", withFilter)
 	}
 	if _, used := r.Samples[r.Order[1]][0].Extra[skippedPercent]; used {
-		t.Error("the filter was used where it was to be off")
+		t.Error("the side without the filter reports skipped reads")
 	}
 	if err := f.close(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestChild(t *testing.T) {
+func TestChildRejectsAnUnknownRoleOrUnreadableJob(t *testing.T) {
 	t.Parallel()
 	if _, err := (&job{Role: "nonsense"}).run(t.Context()); err == nil || !strings.Contains(err.Error(), `unknown role "nonsense"`) {
-		t.Errorf("error = %v, want the child's", err)
+		t.Errorf("error = %v, want the child's report of an unknown role", err)
 	}
 	if err := child(t.Context(), strings.NewReader("no job\n"), &bytes.Buffer{}); err == nil {
-		t.Error("a job that cannot be read was done")
+		t.Error("the child accepted a job that is not JSON")
 	}
 }
 
-// TestChildEndsWithItsParent: an end of input is the end of the parent.
-func TestChildEndsWithItsParent(t *testing.T) {
+// The end of the child's input means that the parent has exited. The job would take an hour.
+func TestChildExitsWhenItsParentDoes(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("integration tier: needs /proc")
@@ -74,11 +74,12 @@ func TestChildEndsWithItsParent(t *testing.T) {
 	}
 	err = child(t.Context(), bytes.NewReader(append(line, '\n')), &bytes.Buffer{})
 	if err == nil || !strings.Contains(err.Error(), "the parent process exited") {
-		t.Errorf("error = %v", err)
+		t.Errorf("error = %v, want it to report the parent's exit", err)
 	}
 }
 
-func TestOptions(t *testing.T) {
+// -only takes experiment names, short IDs such as P7, and groups such as W and summary.
+func TestOptionsSelectExperimentsAndRejectInvalidValues(t *testing.T) {
 	t.Parallel()
 	for only, want := range map[string]string{
 		"":            experimentNames(),
@@ -89,7 +90,7 @@ func TestOptions(t *testing.T) {
 	} {
 		o, err := parseOptions([]string{"-only", only}, &bytes.Buffer{})
 		if err != nil || o.pairs != 5 {
-			t.Fatalf("options = %+v, %v", o, err)
+			t.Fatalf("options = %+v, %v; want the default of 5 pairs", o, err)
 		}
 		var names []string
 		for _, e := range experiments {
@@ -103,7 +104,7 @@ func TestOptions(t *testing.T) {
 	}
 	o, err := parseOptions([]string{"-records", "500", "-quick"}, &bytes.Buffer{})
 	if err != nil || o.records != 500 || o.pairs != 1 {
-		t.Errorf("options = %+v, %v", o, err)
+		t.Errorf("options = %+v, %v; want 500 records and 1 pair", o, err)
 	}
 	_, err = parseOptions([]string{"-only", "sweep,,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9"}, &bytes.Buffer{})
 	for _, fault := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records"} {
@@ -113,7 +114,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-func TestLinkTree(t *testing.T) {
+// Tables (.sst) are immutable, so a copy of a store can share them.
+func TestLinkTreeHardLinksTablesAndCopiesOtherFiles(t *testing.T) {
 	t.Parallel()
 	from, to := t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	if err := os.Mkdir(filepath.Join(from, "db"), 0o700); err != nil {
@@ -136,28 +138,27 @@ func TestLinkTree(t *testing.T) {
 		return os.SameFile(a, b)
 	}
 	if !same("db/1.sst") || same("db/2.log") {
-		t.Error("tables are to be shared, and only they")
+		t.Error("want a hard link for the table and a separate copy of the log")
 	}
 	if text, err := os.ReadFile(filepath.Join(to, "db/2.log")); err != nil || string(text) != "log" {
-		t.Errorf("the copy says %q, %v", text, err)
+		t.Errorf("the copied log contains %q, %v; want the original text", text, err)
 	}
 }
 
-func TestDescribe(t *testing.T) {
+func TestRunInfoParsesRedisVersionAndRejectsTmpfs(t *testing.T) {
 	t.Parallel()
 	if got := redisVersion("Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc"); got != "7.0.15" {
-		t.Errorf("Redis %q", got)
+		t.Errorf("redisVersion = %q, want 7.0.15", got)
 	}
 	if err := (&runInfo{FileSystem: "tmpfs"}).checkFileSystem(); err == nil {
-		t.Error("syncs were to be measured in memory")
+		t.Error("checkFileSystem accepted tmpfs, where syncs cost nothing")
 	}
 	if err := (&runInfo{FileSystem: "ext4"}).checkFileSystem(); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestPublish checks that a run writes its report, chart and samples to results/, and nothing outside it.
-func TestPublish(t *testing.T) {
+func TestPublishWritesReportChartAndSamplesToResults(t *testing.T) {
 	t.Parallel()
 	o := &options{out: t.TempDir(), pairs: 1, seconds: 1}
 	about := &runInfo{Commit: "abc", Changed: true, Began: time.Unix(0, 0).UTC()}
@@ -220,7 +221,7 @@ func TestInterruptedRunReportsFinishedExperiments(t *testing.T) {
 	}
 	reports, err := filepath.Glob(filepath.Join(o.out, "results", "*.md"))
 	if err != nil || len(reports) != 1 {
-		t.Fatalf("reports: %v, %v", reports, err)
+		t.Fatalf("reports = %v, %v; want one", reports, err)
 	}
 	text, err := os.ReadFile(reports[0])
 	if err != nil || !bytes.Contains(text, []byte("| bloom-filter |")) || bytes.Contains(text, []byte("| sweep |")) {

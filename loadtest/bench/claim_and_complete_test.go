@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
+// The first call of each client for each consumer fetches a policy, which must not be measured.
+func TestWarmUpPairsEveryClientWithEveryConsumer(t *testing.T) {
 	t.Parallel()
 	j := &job{Callers: 1, Workload: workload{Clients: 8, Consumers: 8}}
 	seen, calls, stop := map[string]bool{}, 0, errors.New("stop")
@@ -30,15 +31,16 @@ func TestEveryClientUsesEveryConsumerFirst(t *testing.T) {
 		}
 	}
 	if _, err := measureClaimAndComplete(t.Context(), j, clients...); !errors.Is(err, stop) || len(seen) != 64 {
-		t.Errorf("the first 64 events used %d pairs: %v", len(seen), err)
+		t.Errorf("the first 64 events used %d client-consumer pairs, error %v; want all 64 and the stop error", len(seen), err)
 	}
 }
 
+// This is a smoke test. Each experiment must run, and report one of its characteristic values.
 func TestExperimentsRunAtTinySizes(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)
 	program := testbinary.Path(t)
-	newFolder := func(t *testing.T, o *options) *fixture {
+	newFixture := func(t *testing.T, o *options) *fixture {
 		t.Helper()
 		dir := t.TempDir()
 		f := &fixture{dir: filepath.Join(dir, "experiment"), opts: o, program: program, root: "../.."}
@@ -56,7 +58,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	tiny := options{pairs: 1, seconds: 0.05, sized: 500, records: 1010}
 	for _, c := range []struct {
 		experiment
-		positive string // a value of the last side
+		wantValue string // a value that the last compared system must report as above 0
 	}{
 		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
 		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
@@ -84,12 +86,12 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 			if c.name == "baseline" {
 				o.baseline = program
 			}
-			r, err := newFolder(t, &o).run(t.Context(), c.experiment, func(string) {})
+			r, err := newFixture(t, &o).run(t.Context(), c.experiment, func(string) {})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if last := r.Samples[r.Order[len(r.Order)-1]][0]; last.Extra[c.positive] <= 0 {
-				t.Errorf("%s is missing: %+v", c.positive, last)
+			if last := r.Samples[r.Order[len(r.Order)-1]][0]; last.Extra[c.wantValue] <= 0 {
+				t.Errorf("want a positive %s in the last side's sample: %+v", c.wantValue, last)
 			}
 		})
 	}
@@ -97,12 +99,12 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 	throughServer.binary = program
 	t.Run("Preload/through a server", func(t *testing.T) {
 		t.Parallel()
-		checkPreload(t, newFolder(t, &throughServer), embedded)
+		checkPreload(t, newFixture(t, &throughServer), embedded)
 	})
 	for kind, o := range map[storeKind]*options{embedded: &tiny, postgreSQL: &throughServer} {
 		t.Run("Preload/"+string(kind), func(t *testing.T) {
 			t.Parallel()
-			checkPreload(t, newFolder(t, o), kind)
+			checkPreload(t, newFixture(t, o), kind)
 		})
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestEveryCommandIsMeasured fails for a new command until it is in a script, or known to read no
-// store of records.
+// The benchmark's scripts run each CLI command against a large store. This test fails for a new
+// command until it is in a script, or listed here because it reads no records.
 func TestEveryCommandIsMeasured(t *testing.T) {
 	t.Parallel()
 	unmeasured := []string{

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+// This is a smoke test. A side is one of the configurations that the experiment compares.
 func TestNeighboursExperimentMeasuresEverySide(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -18,7 +19,7 @@ func TestNeighboursExperimentMeasuresEverySide(t *testing.T) {
 	}
 	for _, side := range r.Order {
 		if len(r.Samples[side]) != 1 || r.Samples[side][0].Ops == 0 {
-			t.Errorf("%s: %s: %+v", e.name, side, r.Samples[side])
+			t.Errorf("%s: samples of side %s = %+v, want one with operations", e.name, side, r.Samples[side])
 		}
 	}
 	if err := f.close(); err != nil {

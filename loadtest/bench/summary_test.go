@@ -32,7 +32,8 @@ func fleetResult(t *testing.T, targets wholeJob) []*ratio.Result {
 	return []*ratio.Result{r}
 }
 
-func TestSummary(t *testing.T) {
+// The rows belong to the tables of throughput and latency, of CPU per event, and of the client's costs.
+func TestSummaryShowsMediansAndRangesOfRatios(t *testing.T) {
 	t.Parallel()
 	got := summary(fleetResult(t, wholeJob{minRate: 0.9, maxCPU: 0.3, typeScript: true, maxClientCPU: 1.3}))
 	for _, want := range []string{
@@ -50,11 +51,12 @@ func TestNodeCPUTargetIsAMaximum(t *testing.T) {
 	t.Parallel()
 	f := floorOf(fleetResult(t, wholeJob{typeScript: true, maxClientCPU: 1.3})[0], clientCPURatio)
 	if f == nil || f.Budget != 1.3 || !f.AtMost {
-		t.Errorf("target = %+v", f)
+		t.Errorf("target = %+v, want a maximum of 1.3", f)
 	}
 }
 
-func TestOnlyTheTargetsShowTheRelease(t *testing.T) {
+// A benchmark can also measure the last release. That appears in the table of targets, not in the summary.
+func TestReleaseComparisonIsInTargetsButNotInSummary(t *testing.T) {
 	t.Parallel()
 	side := func(name string, ops int64, extra map[string]float64) ratio.Side {
 		return ratio.Side{Name: name, Measure: func(context.Context, int) (measure.Sample, error) {
@@ -80,14 +82,14 @@ func TestOnlyTheTargetsShowTheRelease(t *testing.T) {
 	}
 }
 
-func TestChart(t *testing.T) {
+func TestChartDrawsTheMedianRatioAndItsRange(t *testing.T) {
 	t.Parallel()
 	svg := chart(summaryRows(fleetResult(t, wholeJob{})))
 	var image struct {
 		Texts []string `xml:"text"`
 	}
 	if err := xml.Unmarshal([]byte(svg), &image); err != nil || !slices.Contains(image.Texts, "0.50×") {
-		t.Errorf("texts %q, %v", image.Texts, err)
+		t.Errorf("SVG texts = %q, %v; want the label 0.50×", image.Texts, err)
 	}
 	for part, want := range map[string]string{ // the axis ends at 2
 		"bar":   fmt.Sprintf(`width="%d"`, plotWidth/4),

@@ -10,11 +10,11 @@ import (
 	"github.com/warifu/warifu/loadtest/latency"
 )
 
-func TestHistogram(t *testing.T) {
+func TestHistogramIsAccurateToThreeDigitsAndClampsExtremes(t *testing.T) {
 	t.Parallel()
 	var h, empty latency.Histogram
 	if empty.Count() != 0 || empty.Quantile(0.99) != 0 || empty.Mean() != 0 || empty.Max() != 0 {
-		t.Error("something in an empty histogram")
+		t.Error("an empty histogram has a nonzero count, quantile, mean or maximum")
 	}
 	empty.Reset()
 	for i := range 1000 {
@@ -29,19 +29,19 @@ func TestHistogram(t *testing.T) {
 	near("median", h.Quantile(0.5), 500*time.Millisecond)
 	near("p99", h.Quantile(0.99), 990*time.Millisecond)
 	near("p99.9", h.Quantile(0.999), 999*time.Millisecond)
-	near("most", h.Max(), time.Second)
+	near("maximum", h.Max(), time.Second)
 	near("mean", h.Mean(), 500500*time.Microsecond)
 	var edges latency.Histogram
 	for _, d := range []time.Duration{-time.Second, 0, time.Nanosecond, 3 * time.Hour, math.MaxInt64} {
 		edges.Record(d)
 	}
 	if edges.Count() != 5 || edges.Quantile(0.5) != 0 {
-		t.Errorf("%d, median %v", edges.Count(), edges.Quantile(0.5))
+		t.Errorf("count %d, median %v; want 5 and 0", edges.Count(), edges.Quantile(0.5))
 	}
-	near("the longest", edges.Max(), time.Hour)
+	near("the clamped maximum", edges.Max(), time.Hour)
 }
 
-func TestMerge(t *testing.T) {
+func TestMergeAddsSamplesWithoutSharingState(t *testing.T) {
 	t.Parallel()
 	var a, b, none latency.Histogram
 	a.Record(time.Millisecond)
@@ -51,15 +51,15 @@ func TestMerge(t *testing.T) {
 	a.Merge(&none)
 	none.Merge(&b)
 	if a.Count() != 3 || b.Count() != 2 || none.Count() != 2 || a.Quantile(0.5).Round(time.Millisecond) != 3*time.Millisecond {
-		t.Errorf("%d, %d, %d, median %v", a.Count(), b.Count(), none.Count(), a.Quantile(0.5))
+		t.Errorf("counts %d, %d and %d, median %v; want 3, 2, 2 and 3ms", a.Count(), b.Count(), none.Count(), a.Quantile(0.5))
 	}
 	b.Reset()
 	if b.Count() != 0 || a.Count() != 3 || none.Count() != 2 {
-		t.Error("a reset reaches those that were merged with it")
+		t.Error("Reset must empty only its own histogram, not those that merged it")
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestHistogramSurvivesAJSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	var h latency.Histogram
 	for i := range 10_000 {
@@ -80,18 +80,18 @@ func TestJSON(t *testing.T) {
 	}
 	got.H.Merge(&h)
 	if got.H.Count() != 2*h.Count() {
-		t.Error("one that was read cannot be merged")
+		t.Error("merging into the decoded histogram did not double its count")
 	}
 	if text, err := json.Marshal(latency.Histogram{}); err != nil || string(text) != `""` {
-		t.Errorf("empty: %s, %v", text, err)
+		t.Errorf("an empty histogram encodes as %s, %v; want an empty string", text, err)
 	}
 	if err := json.Unmarshal([]byte(`""`), &got.H); err != nil || got.H.Count() != 0 {
-		t.Errorf("empty: %v", err)
+		t.Errorf("decoding an empty string: error %v, want an empty histogram", err)
 	}
-	got.H.Record(time.Second)
+	got.H.Record(time.Second) // must not panic
 }
 
-// FuzzUnmarshal: reports come from files that anybody may have written.
+// Histograms come from report files, which are untrusted. One that decodes must be usable.
 func FuzzUnmarshal(f *testing.F) {
 	var h latency.Histogram
 	h.Record(time.Second)
@@ -110,7 +110,7 @@ func FuzzUnmarshal(f *testing.F) {
 		}
 		h.Record(time.Second)
 		if h.Quantile(0.5) < 0 {
-			t.Errorf("%q: median %v", text, h.Quantile(0.5))
+			t.Errorf("%q: median = %v, want at least 0", text, h.Quantile(0.5))
 		}
 	})
 }

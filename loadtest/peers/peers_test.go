@@ -19,6 +19,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
+// The baselines are the simple deduplication schemes that the benchmarks compare Warifu with.
 func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -52,7 +53,7 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 		seconds, err := reader.Do(ctx, reader.B().Ttl().Key(key).Build()).AsInt64()
 		check(t, err)
 		if ttl := time.Duration(seconds) * time.Second; value != want || ttl < keyTTL-time.Hour || ttl > keyTTL {
-			t.Errorf("%s holds %q for %s", key, value, ttl)
+			t.Errorf("%s holds %q for %s, want %q for about %s", key, value, ttl, want, keyTTL)
 		}
 	}
 }
@@ -97,7 +98,7 @@ func TestPostgresBaselineDeduplicates(t *testing.T) {
 	for _, rows := range []string{"plain_events WHERE done AND result = 'result' AND", "events WHERE"} {
 		var n int
 		if err := conn.QueryRow(ctx, "SELECT count(*) FROM "+rows+" digest = 'digest'").Scan(&n); err != nil || n != 1 {
-			t.Errorf("%s: %d rows, %v", rows, n, err)
+			t.Errorf("%s: %d rows, %v; want 1", rows, n, err)
 		}
 	}
 }
@@ -147,7 +148,7 @@ func doTwice(t *testing.T, do Do) {
 func claimTwice(t *testing.T, op measure.Op) {
 	t.Helper()
 	if n, err := op(t.Context(), 0); n != 1 || err != nil {
-		t.Fatalf("a new key: %d claims, %v", n, err)
+		t.Fatalf("first claim of a key = %d, %v; want 1 and no error", n, err)
 	}
 	if _, err := op(t.Context(), 0); err == nil {
 		t.Error("a repeated key was claimed again")

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// fleet is a load that the calibration does not contain.
+// fleet is a number of SDK clients and their total rate. The calibration contains no such load.
 type fleet struct {
 	clients int
 	rate    float64
@@ -22,21 +22,22 @@ type fleet struct {
 
 func (f fleet) name() string { return fmt.Sprintf("fleet-%d", f.clients) }
 
-// These batch on streams, barely batch on streams, and are too slow to open streams.
+// The first fleet sends large batches on streams, and the second tiny ones. The clients of the
+// third are too slow to open streams.
 var fleets = []fleet{{8, 5000}, {64, 2500}, {150, 1000}}
 
-// TestFleetCPU plans for each fleet from its size and rate alone, and compares the CPU that it used.
-func TestFleetCPU(t *testing.T) {
-	program := build(t)
+// The model is fitted without the fleets' stages, and gets only each fleet's size and rate.
+func TestModelPredictsFleetCPU(t *testing.T) {
+	program := buildOrSkip(t)
 	stores := []string{capacity.StoreEmbedded, capacity.StorePostgreSQL}
-	if !whole {
+	if !longForm {
 		t.Parallel()
 		stores = stores[:1]
 	}
 	for _, store := range stores {
 		t.Run(store, func(t *testing.T) {
-			r := load(t, fleetScenario(t, store), program, "loadtest", "run")
-			save(t, store, r)
+			r := runScenario(t, fleetScenario(t, store), program, "loadtest", "run")
+			saveReport(t, store, r)
 			calibration := *r
 			calibration.Stages = slices.DeleteFunc(slices.Clone(r.Stages), func(s report.Stage) bool { return strings.HasPrefix(s.Name, "fleet-") })
 			m, err := measured.Of(&calibration)
@@ -67,9 +68,9 @@ func (f fleet) check(t *testing.T, m *capacity.Measurement, stages []report.Stag
 		}
 	}
 	t.Logf("%s: %.0f claims/s; %.2f calls per claim, predicted %.2f", f.name(), claims/seconds, calls/claims, planned["calls_per_claim"])
-	compare(t, f.name()+", server cores", planned["peak_cpu"], server/seconds, cpuWithin)
+	checkPrediction(t, f.name()+", server cores", planned["peak_cpu"], server/seconds, cpuTolerance)
 	if m.Store != capacity.StoreEmbedded {
-		compare(t, f.name()+", database cores", planned["database_cores"], database/seconds, cpuWithin)
+		checkPrediction(t, f.name()+", database cores", planned["database_cores"], database/seconds, cpuTolerance)
 	}
 }
 
@@ -89,7 +90,7 @@ func fleetScenario(t *testing.T, store string) string {
 	}
 	// A step may end 150 ms behind, as one of calibrate's stages may.
 	steps, length, scale, rule := slices.Repeat(steps, 2), 900*time.Millisecond, 1.0, "{achieved: 0.83, p99: 500ms}"
-	if !whole { // other tests share the cores, so there is no speed target
+	if !longForm { // other tests share the cores, so there is no speed target
 		steps, length, scale, rule = steps[:6], 500*time.Millisecond, 0.2, "{achieved: 0.01, p99: 1h}"
 	}
 	var text strings.Builder

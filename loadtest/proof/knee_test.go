@@ -23,38 +23,39 @@ import (
 	"github.com/warifu/warifu/retention/capacity"
 )
 
-// TestKneeAndDisk calibrates one server at a quarter and a half of the knee, and predicts the
-// throughput of a second, overloaded server. It then fills that one to check the disk model.
-func TestKneeAndDisk(t *testing.T) {
-	if !whole {
+// The knee is a server's maximum throughput. The test calibrates one server at a quarter and a half
+// of it, and predicts the throughput of a second, overloaded server. It then fills that one to check
+// the disk model.
+func TestModelPredictsKneeAndDiskUse(t *testing.T) {
+	if !longForm {
 		t.Skip("manual: needs an idle machine; run `make proof`")
 	}
-	program := build(t)
-	light, full := newTurns(t, program), newTurns(t, program)
+	program := buildOrSkip(t)
+	calibrated, overloaded := newTimeSlicedServer(t, program), newTimeSlicedServer(t, program)
 	pinSelf(t)
-	defer save(t, "light", light.report)
-	defer save(t, "full", full.report)
+	defer saveReport(t, "light", calibrated.report)
+	defer saveReport(t, "full", overloaded.report)
 	// Both stores grow in step, so that both pay for the same flushes and compactions.
 	knee := 100_000.0 // a first guess
-	for total := 0.0; full.last().Records < 1_100_000; {
-		total += full.overload(t, knee)
-		knee = total / float64(len(full.report.Stages))
-		for light.last().Records < full.last().Records {
-			light.bursts(t, knee/[]float64{4, 2, 2}[len(light.report.Stages)%3])
+	for total := 0.0; overloaded.lastUsage().Records < 1_100_000; {
+		total += overloaded.overload(t, knee)
+		knee = total / float64(len(overloaded.report.Stages))
+		for calibrated.lastUsage().Records < overloaded.lastUsage().Records {
+			calibrated.bursts(t, knee/[]float64{4, 2, 2}[len(calibrated.report.Stages)%3])
 		}
 	}
-	m, err := measured.Of(light.report)
+	m, err := measured.Of(calibrated.report)
 	must(t, err)
 	predicted, err := capacity.Knee(m, 1)
 	must(t, err)
 	t.Log(predicted.Arithmetic())
-	compare(t, "knee, claims/s", predicted.Rate, knee, throughputWithin)
-	checkDisk(t, full, knee)
+	checkPrediction(t, "knee, claims/s", predicted.Rate, knee, throughputTolerance)
+	checkDisk(t, overloaded, knee)
 }
 
 // checkDisk fits the store's growth up to its next compaction, and predicts its size after the
 // following one, about a million records later.
-func checkDisk(t *testing.T, s *turns, knee float64) {
+func checkDisk(t *testing.T, s *timeSlicedServer, knee float64) {
 	t.Helper()
 	s.fillUntilCompacted(t, knee)
 	m, err := measured.Of(s.report)
@@ -65,19 +66,19 @@ func checkDisk(t *testing.T, s *turns, knee float64) {
 	got := s.fillUntilCompacted(t, knee)
 	predicted, err := m.Growth.At(int64(got.Records), 0)
 	must(t, err)
-	compare(t, fmt.Sprintf("disk at %.0f records from %.0f, MB", got.Records, m.RecordsMost), predicted.Bytes/1e6, tableBytes(got)/1e6, diskWithin)
+	checkPrediction(t, fmt.Sprintf("disk at %.0f records from %.0f, MB", got.Records, m.RecordsMost), predicted.Bytes/1e6, tableBytes(got)/1e6, diskTolerance)
 }
 
 // tableBytes leaves out the log, which does not grow with the records.
 func tableBytes(u report.Usage) float64 { return u.Disk - u.Log }
 
 // fillUntilCompacted returns the last sample between the next compaction and the flush after it.
-func (s *turns) fillUntilCompacted(t *testing.T, knee float64) report.Usage {
+func (s *timeSlicedServer) fillUntilCompacted(t *testing.T, knee float64) report.Usage {
 	t.Helper()
-	for compacted := false; s.last().Records < 10_000_000; {
-		before := s.last()
+	for compacted := false; s.lastUsage().Records < 10_000_000; {
+		before := s.lastUsage()
 		s.overload(t, knee)
-		growth := tableBytes(s.last()) / tableBytes(before)
+		growth := tableBytes(s.lastUsage()) / tableBytes(before)
 		if compacted && growth > 1.001 {
 			return before
 		}
@@ -101,17 +102,17 @@ func pinSelf(t *testing.T) {
 	})
 }
 
-// turns is a server that shares its core with another. It is paused between its turns, so its
+// timeSlicedServer shares its core with another server. It is paused between its turns, so its
 // flushes and compactions compete with its own load, as in one long run.
-type turns struct {
+type timeSlicedServer struct {
 	*server
 	target *drive.Target
 	report *report.Report // of all turns
 }
 
-func newTurns(t *testing.T, program string) *turns {
+func newTimeSlicedServer(t *testing.T, program string) *timeSlicedServer {
 	t.Helper()
-	s := &turns{server: serve(t, program), report: &report.Report{}}
+	s := &timeSlicedServer{server: serve(t, program), report: &report.Report{}}
 	key, err := os.ReadFile(s.keyFile)
 	must(t, err)
 	s.target, err = drive.NewTarget(drive.TargetConfig{URL: s.url, Key: strings.TrimSpace(string(key))})
@@ -122,11 +123,11 @@ func newTurns(t *testing.T, program string) *turns {
 	return s
 }
 
-func (s *turns) scrape(ctx context.Context) (*scrape.Sample, error) {
+func (s *timeSlicedServer) scrape(ctx context.Context) (*scrape.Sample, error) {
 	return scrape.Get(ctx, http.DefaultClient, s.url+"/metrics")
 }
 
-func (s *turns) last() report.Usage {
+func (s *timeSlicedServer) lastUsage() report.Usage {
 	if len(s.report.Usage) == 0 {
 		return report.Usage{}
 	}
@@ -136,20 +137,20 @@ func (s *turns) last() report.Usage {
 const turnLength = 800 * time.Millisecond
 
 // overload returns the server's throughput during a turn in which it never runs out of work.
-func (s *turns) overload(t *testing.T, knee float64) float64 {
+func (s *timeSlicedServer) overload(t *testing.T, knee float64) float64 {
 	t.Helper()
-	return s.take(t, 2*knee, 4*time.Millisecond)
+	return s.runTurn(t, 2*knee, 4*time.Millisecond)
 }
 
 // bursts sends an average rate in bursts of full batches. With an even load, the server would also
 // pay for waking up before each batch, which it does not at the knee.
-func (s *turns) bursts(t *testing.T, rate float64) {
+func (s *timeSlicedServer) bursts(t *testing.T, rate float64) {
 	t.Helper()
-	s.take(t, rate*4/3, turnLength/4) // the turn ends before the fourth burst is sent
+	s.runTurn(t, rate*4/3, turnLength/4) // the turn ends before the fourth burst is sent
 }
 
-// take runs one turn and returns the achieved rate.
-func (s *turns) take(t *testing.T, rate float64, linger time.Duration) float64 {
+// runTurn runs one turn and returns the achieved rate.
+func (s *timeSlicedServer) runTurn(t *testing.T, rate float64, linger time.Duration) float64 {
 	t.Helper()
 	// Every turn counts as sustained. Leaving out the slow ones would leave out the compactions.
 	turn, err := scenario.Read(strings.NewReader(fmt.Sprintf(`
@@ -176,7 +177,7 @@ knee: {achieved: 0.01, p99: 1h}
 	must(t, errors.Join(err, s.Pause()))
 	stage := got.Stages[0]
 	if n := stage.Counts(); got.Violations > 0 || n.Failed > 0 || n.Answered == 0 {
-		t.Fatalf("%+v; violations: %+v", n, got.ViolationsFirst)
+		t.Fatalf("counts %+v, violations %+v; want answered claims, with no failures or violations", n, got.ViolationsFirst)
 	}
 	if len(all.Stages) == 0 {
 		all.Scenario, all.Server = got.Scenario, got.Server

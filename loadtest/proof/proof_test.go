@@ -33,23 +33,22 @@ import (
 	"github.com/warifu/warifu/loadtest/report"
 )
 
-// What a prediction may be off by.
+// The largest relative error of each prediction.
 const (
-	throughputWithin = 0.15
-	diskWithin       = 0.10
-	cpuWithin        = 0.25
+	throughputTolerance = 0.15
+	diskTolerance       = 0.10
+	cpuTolerance        = 0.25
 )
 
-// whole is the long form.
-var whole = os.Getenv("WARIFU_PROOF") != ""
+var longForm = os.Getenv("WARIFU_PROOF") != ""
 
-// Cores of the two.
+// The server and the load generator are pinned to separate cores.
 const (
 	serverCore    = "0"
 	generatorCore = "1"
 )
 
-func build(t *testing.T) string {
+func buildOrSkip(t *testing.T) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("integration tier: needs taskset and /proc")
@@ -85,8 +84,8 @@ func serve(t *testing.T, program string) *server {
 	return &server{Process: p, url: listens.FindStringSubmatch(line)[1], keyFile: filepath.Join(dir, "dev.key")}
 }
 
-// load runs a scenario with the given `warifu loadtest run` command and returns its report.
-func load(t *testing.T, yaml string, command ...string) *report.Report {
+// runScenario runs a scenario with the given `warifu loadtest run` command and returns its report.
+func runScenario(t *testing.T, yaml string, command ...string) *report.Report {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "load")
 	must(t, os.WriteFile(out+".yaml", []byte(yaml), 0o600))
@@ -103,7 +102,7 @@ func load(t *testing.T, yaml string, command ...string) *report.Report {
 	return r
 }
 
-func save(t *testing.T, name string, r *report.Report) {
+func saveReport(t *testing.T, name string, r *report.Report) {
 	t.Helper()
 	if dir := os.Getenv("WARIFU_PROOF_REPORTS"); dir != "" {
 		text, err := json.Marshal(r)
@@ -113,30 +112,30 @@ func save(t *testing.T, name string, r *report.Report) {
 	}
 }
 
-// compare logs a prediction's error. The long form fails if it exceeds the limit.
-func compare(t *testing.T, what string, predicted, measured, limit float64) {
+// checkPrediction logs a prediction's error. The long form fails if it exceeds the limit.
+func checkPrediction(t *testing.T, what string, predicted, measured, limit float64) {
 	t.Helper()
 	off := predicted/measured - 1
 	t.Logf("%s: predicted %.5g, measured %.5g: %+.1f %%", what, predicted, measured, 100*off)
-	if !(predicted > 0) || whole && !(math.Abs(off) <= limit) {
-		t.Errorf("%s: off by more than %.0f %%", what, 100*limit)
+	if !(predicted > 0) || longForm && !(math.Abs(off) <= limit) {
+		t.Errorf("%s: predicted %.5g, want within %.0f %% of %.5g", what, predicted, 100*limit, measured)
 	}
 }
 
-// generatorMost is cores of the generator for 20,000 claims a second in batches.
-const generatorMost = 0.30
+// generatorCoresMax is the generator's CPU budget for 20,000 claims a second in batches.
+const generatorCoresMax = 0.30
 
-func TestGeneratorIsCheap(t *testing.T) {
-	if !whole {
+func TestGeneratorStaysWithinItsCPUBudget(t *testing.T) {
+	if !longForm {
 		t.Parallel()
 	}
-	rate, lasts, threshold := 500, time.Second, "errors == 0"
-	if whole {
-		rate, lasts, threshold = 20_000, 10*time.Second, "achieved >= 95%"
+	rate, duration, threshold := 500, time.Second, "errors == 0"
+	if longForm {
+		rate, duration, threshold = 20_000, 10*time.Second, "achieved >= 95%"
 	}
-	program := build(t)
-	at := serve(t, program)
-	r := load(t, fmt.Sprintf(`
+	program := buildOrSkip(t)
+	target := serve(t, program)
+	r := runScenario(t, fmt.Sprintf(`
 name: cheap
 streams:
   - {name: batches, call: batch, work: claim, linger: 8ms}
@@ -144,14 +143,14 @@ stages:
   - {name: warm-up, for: 1s, rate: %d, warm_up: true}
   - {name: claims, for: %s, rate: %d}
 thresholds: ["violations == 0", %q]
-`, rate, lasts, rate, threshold), "taskset", "-c", generatorCore, program, "loadtest", "run", "--url", at.url, "--api-key-file", at.keyFile)
+`, rate, duration, rate, threshold), "taskset", "-c", generatorCore, program, "loadtest", "run", "--url", target.url, "--api-key-file", target.keyFile)
 	s := &r.Stages[len(r.Stages)-1]
 	cores := s.Costs.GeneratorCPU / s.Seconds
 	t.Logf("%.3f cores at %.0f claims/s, in batches", cores, s.Achieved())
 	if cores == 0 {
-		t.Error("the generator's CPU time is not known")
+		t.Error("the report has no CPU time for the generator")
 	}
-	if whole && cores > generatorMost {
-		t.Errorf("the generator takes %.2f cores at %d claims/s, and %.2f is the most", cores, rate, generatorMost)
+	if longForm && cores > generatorCoresMax {
+		t.Errorf("the generator used %.2f cores at %d claims/s, want at most %.2f", cores, rate, generatorCoresMax)
 	}
 }

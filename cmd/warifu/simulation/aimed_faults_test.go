@@ -9,7 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// A fault at a random time rarely hits a step that takes a millisecond. These faults wait for one.
+// A fault at a random time rarely hits a step that takes a millisecond. The faults in this file wait
+// for such a step: the copy of a message to another queue, a worker's drain, or a disk write.
 
 const (
 	aimedFaults = 6
@@ -32,15 +33,16 @@ func (p *plan) addAimedFaults(r random) {
 	}
 }
 
+// trapCopies makes the broker fail copies for the fault's duration.
 func trapCopies(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
-	defer f.brokers[f.plan.queue()].copyTrap.set()()
+	defer f.brokers[f.plan.queueService()].copyTrap.set()()
 	sleep(ctx, f.duration)
 }
 
-// trapCopy is call, for the publication of a copy. It hits each event once, because no client can
-// save a message whose copies all fail until its delivery limit. For the same reason, it only stops
-// a worker that holds a last delivery.
+// trapCopy publishes a copy of a message. While the trap is set, the call fails and the worker stops
+// or crashes. It hits each event once, because no client can save a message whose copies all fail
+// until its delivery limit. For the same reason, it never crashes a worker that holds a last delivery.
 func (a adapter) trapCopy(e *event, publish func()) error {
 	if !a.copyTrap.active() || e.trapped.Swap(true) {
 		return a.call(publish)
@@ -50,9 +52,9 @@ func (a adapter) trapCopy(e *event, publish func()) error {
 		_ = a.call(publish) // the response is lost
 	}
 	if crash && !a.holdsLastDelivery() {
-		a.p.crash()
+		a.worker.crash()
 	} else {
-		a.p.drain()
+		a.worker.drain()
 	}
 	time.Sleep(time.Millisecond)
 	return errBroker
@@ -61,20 +63,20 @@ func (a adapter) trapCopy(e *event, publish func()) error {
 func (a adapter) holdsLastDelivery() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.ContainsFunc(a.messages, func(m *message) bool { return m.holder == a.p && m.deliveries == m.event.service.deliveryLimit })
+	return slices.ContainsFunc(a.messages, func(m *message) bool { return m.holder == a.worker && m.deliveries == m.event.service.deliveryLimit })
 }
 
 // breakDrain cuts draining workers off as they stop fetching, or as they cancel their handlers.
 func breakDrain(ctx context.Context, f fault) {
 	workers, delay := f.someWorkers(), pick(f.random, 0, 0, drainTimeout-time.Millisecond)
-	cut := fault{plannedFault{random: f.fork(), kind: f.kind, duration: f.duration}, f.world}
+	cut := fault{plannedFault{random: f.fork(), kind: f.kind, duration: f.duration}, f.simulation}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		if sleep(ctx, delay); cut.chance(0.3) {
 			loseBrokerCalls(ctx, cut)
 		} else {
-			cut.hold(ctx, workers, pick(cut.random, partitioned, lossy))
+			cut.setCondition(ctx, workers, pick(cut.random, partitioned, lossy))
 		}
 	}()
 	f.restart(ctx, workers, false)
@@ -102,8 +104,8 @@ func crashInWrite(ctx context.Context, f fault) {
 func (p *process) trappedDisk() vfs.FS {
 	return errorfs.Wrap(p.disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && p.writesLeft.Load() > 0 && p.writesLeft.Add(-1) == 0 {
-			p.world.network.disconnect(p) // first, so that no write after the copy is acknowledged
-			p.remains()
+			p.sim.network.disconnect(p) // first, so that no write after the copy is acknowledged
+			p.diskAfterCrash()
 			p.kill()
 		}
 		return nil

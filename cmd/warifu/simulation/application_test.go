@@ -6,32 +6,39 @@ import (
 	"time"
 )
 
+// This file has the faults of the application itself: messages whose handlers fail, hang or kill the
+// worker, an outage of the handlers' database, and a wrong configuration.
+
 const (
-	// prologue has bad messages but no faults, so nothing excuses the delay of a healthy event.
+	// prologue is the first part of a run. It has bad messages but no faults, so nothing excuses the
+	// delay of a healthy event.
 	prologue       = 8 * time.Minute
-	always         = 1000 // failures
+	alwaysFails    = 1000 // a number of failures that means every run fails
 	handlerTimeout = 2 * time.Minute
 	// hangTime ends a hang on a service without a handler timeout.
 	hangTime = 3 * time.Minute
 )
 
-// queue is the service that has the application's faults.
-func (p *plan) queue() *service { return p.services[0] }
+// queueService is the service that has the application's faults.
+func (p *plan) queueService() *service { return p.services[0] }
 
+// addPrologue adds a hanging message with 20 more behind its order key, and 20 poison messages. The 20
+// healthy events that follow must still be handled promptly.
 func (p *plan) addPrologue() {
 	at := time.Minute
 	p.addFailing(at, 1, hangs, 1, "stuck")
 	p.addFailing(at+time.Second, 20, "", 0, "stuck")
-	p.addFailing(at+2*time.Second, 20, failsBeforeEffect, always, "")
+	p.addFailing(at+2*time.Second, 20, failsBeforeEffect, alwaysFails, "")
 	p.events[len(p.events)-1].large = true
 	for i := range 20 {
-		p.addEvent(p.queue(), at+time.Duration(i+1)*5*time.Second).prompt = true
+		p.addEvent(p.queueService(), at+time.Duration(i+1)*5*time.Second).prompt = true
 	}
 }
 
+// addFailing adds events whose first runs fail in the given way. key is their order key, if any.
 func (p *plan) addFailing(at time.Duration, events int, how failure, times int, key string) {
 	for range events {
-		e := p.addEvent(p.queue(), at+p.upTo(time.Second))
+		e := p.addEvent(p.queueService(), at+p.upTo(time.Second))
 		e.sentAt, e.failure, e.failures, e.key, e.cancelable = e.sentAt[:1], how, times, key, e.chance(0.5)
 	}
 }
@@ -41,14 +48,14 @@ func (p *plan) addBadMessages(at time.Duration) {
 	key := fmt.Sprint("bad", len(p.events))
 	switch p.IntN(4) {
 	case 0:
-		p.addFailing(at, 6, failsBeforeEffect, always, "")
+		p.addFailing(at, 6, failsBeforeEffect, alwaysFails, "")
 	case 1:
-		p.addFailing(at, 1, failsBeforeEffect, always, key)
+		p.addFailing(at, 1, failsBeforeEffect, alwaysFails, key)
 		p.addFailing(at+time.Second, 20, "", 0, key)
 	case 2:
 		p.addFailing(at, 2, hangs, pick(p.random, 1, 2), "")
 	case 3:
-		p.addFailing(at, 1, killsAfterEffect, always, "")
+		p.addFailing(at, 1, killsAfterEffect, alwaysFails, "")
 		p.addFailing(at, 6, "", 0, "")
 	}
 }
@@ -61,7 +68,7 @@ func failDatabase(ctx context.Context, f fault) {
 
 // deployWrongID leaves the supervisor restarting workers that cannot find any event ID.
 func deployWrongID(ctx context.Context, f fault) {
-	workers := f.workersOf(f.plan.queue())
+	workers := f.workersOf(f.plan.queueService())
 	correct := f.wrongID.set()
 	f.restart(ctx, workers, false)
 	sleep(ctx, f.duration)
@@ -72,7 +79,7 @@ func deployWrongID(ctx context.Context, f fault) {
 func crashRepeatedly(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
 	for range 6 {
-		for _, h := range f.workersOf(f.plan.queue()) {
+		for _, h := range f.workersOf(f.plan.queueService()) {
 			h.current.Load().crash()
 		}
 		sleep(ctx, ackTimeout+f.upTo(10*time.Second))

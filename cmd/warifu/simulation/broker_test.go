@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// This file simulates a message broker, and implements the consumer loop's adapter for it.
+
 const (
 	ackTimeout      = 30 * time.Second
 	messageBytesMax = 4096
@@ -35,7 +37,7 @@ const (
 // timeout, and gives the messages of a key to one process at a time, in order.
 type broker struct {
 	random
-	world *world
+	sim   *simulation
 	lossy condition
 	// copyTrap makes a worker stop or crash while it copies a message.
 	copyTrap condition
@@ -68,7 +70,7 @@ func (b *broker) publish(e *event) {
 	if e.large {
 		body = fmt.Sprintf("%*s", messageBytesMax-64, body)
 	}
-	headers := map[string]string{"time": b.world.ledger.sent(e, id).Format(time.RFC3339Nano)}
+	headers := map[string]string{"time": b.sim.ledger.sent(e, id).Format(time.RFC3339Nano)}
 	b.add(&message{event: e, queue: source, Message: consumer.Message{Topic: e.service.name, ID: e.name, Key: e.key, Body: []byte(body), Headers: headers}})
 }
 
@@ -82,7 +84,7 @@ func (b *broker) add(m *message) {
 func (b *broker) remove(m *message) {
 	if i := slices.Index(b.messages, m); i >= 0 {
 		b.messages = slices.Delete(b.messages, i, i+1)
-		b.world.ledger.settled(m.event)
+		b.sim.ledger.settled(m.event)
 		b.notify()
 	}
 }
@@ -95,11 +97,11 @@ func (b *broker) notify() {
 // adapter implements consumer.Broker for one process.
 type adapter struct {
 	*broker
-	p *process
+	worker *process
 }
 
 func (a adapter) Inspect(context.Context) (consumer.Settings, error) {
-	return consumer.Settings{Topic: a.p.service.name, Replay: true}, nil
+	return consumer.Settings{Topic: a.worker.service.name, Replay: true}, nil
 }
 
 func (a adapter) Connect(ctx context.Context, s consumer.Subscription) (consumer.Session, error) {
@@ -109,7 +111,7 @@ func (a adapter) Connect(ctx context.Context, s consumer.Subscription) (consumer
 	case s.Parked:
 		return session{a, parking}, nil
 	}
-	context.AfterFunc(ctx, func() { a.world.ledger.drain(a.p) }) // a configuration error also starts a drain
+	context.AfterFunc(ctx, func() { a.sim.ledger.drain(a.worker) }) // a configuration error also starts a drain
 	return session{a, source}, nil
 }
 
@@ -123,7 +125,7 @@ func (b *broker) hasReplayable() bool {
 func (a adapter) call(apply func()) error {
 	time.Sleep(a.between(time.Millisecond, 20*time.Millisecond))
 	lost := a.lossy.active() && a.chance(0.7)
-	if !a.p.awake() || lost && a.chance(0.7) {
+	if !a.worker.awake() || lost && a.chance(0.7) {
 		return errBroker
 	}
 	a.mu.Lock()
@@ -143,7 +145,7 @@ func (session) Close(context.Context) error { return nil }
 
 func (s session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	time.Sleep(s.upTo(time.Millisecond)) // the seed decides which worker is first
-	if !s.p.awake() {
+	if !s.worker.awake() {
 		return errBroker
 	}
 	deliveries, wait, changed := s.take(limit)
@@ -171,14 +173,14 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 		switch hidden := time.Until(m.visibleAt); {
 		case m.queue != s.queue, len(deliveries) == limit, heldElsewhere[m.Key]:
 		case hidden > 0:
-			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.p
+			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.worker
 		case m.deliveries == m.event.service.deliveryLimit:
-			s.world.ledger.note(m.event, "the broker discards message %v at its delivery limit", m.Raw)
+			s.sim.ledger.note(m.event, "the broker discards message %v at its delivery limit", m.Raw)
 			s.remove(m)
 		default:
 			m.deliveries++
-			m.holder, m.visibleAt = s.p, time.Now().Add(ackTimeout)
-			s.world.ledger.record(m.event, fmt.Sprintf("delivery %d of message %v to %s", m.deliveries, m.Raw, s.p.id), func(h *history) {
+			m.holder, m.visibleAt = s.worker, time.Now().Add(ackTimeout)
+			s.sim.ledger.record(m.event, fmt.Sprintf("delivery %d of message %v to %s", m.deliveries, m.Raw, s.worker.id), func(h *history) {
 				h.deliveries = max(h.deliveries, m.deliveries)
 			})
 			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.deliveries}, AckTimeout: ackTimeout}
@@ -214,7 +216,7 @@ func (r receipt) hide(d time.Duration) error {
 
 func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 	if result != nil {
-		r.world.checkResult(r.m.event, result.Body)
+		r.sim.checkResult(r.m.event, result.Body)
 	}
 	return r.call(func() { r.remove(r.m) })
 }
@@ -235,18 +237,18 @@ func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map
 	return r.trapCopy(r.m.event, func() {
 		switch {
 		case to == consumer.Parking:
-		case r.p.wrongID && (reason == consumer.ReasonNoID || reason == ""):
+		case r.worker.wrongID && (reason == consumer.ReasonNoID || reason == ""):
 			copied.queue = replayable
 		case r.m.queue == replayable && reason == consumer.ReasonNoID: // put back unhandled, so a later replay must finish it
 			copied.queue = replayable
 		default:
-			r.world.ledger.deadLettered(copied.event, r.m.queue == replayable, reason, headers[consumer.HeaderError])
+			r.sim.ledger.deadLettered(copied.event, r.m.queue == replayable, reason, headers[consumer.HeaderError])
 			return
 		}
 		if reason == consumer.ReasonInDoubt {
-			r.world.ledger.parkedInDoubt(copied.event, r.p.hasLookup())
+			r.sim.ledger.parkedInDoubt(copied.event, r.worker.hasLookup())
 		}
-		r.world.ledger.copied(copied.event, copied.queue, reason)
+		r.sim.ledger.copied(copied.event, copied.queue, reason)
 		r.add(copied)
 	})
 }

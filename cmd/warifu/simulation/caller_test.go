@@ -13,6 +13,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// This file simulates applications that call the SDK directly, without the consumer loop or middleware.
+
 const (
 	callerTries   = 3
 	retryDelayMax = 2 * time.Second
@@ -47,7 +49,7 @@ type caller struct {
 
 func (p *process) serveCallers(client *warifu.Client, _ *slog.Logger) error {
 	return p.serveHTTP(p.serving, p.listener, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		e := p.world.ledger.event(r.Header.Get("Idempotency-Key"))
+		e := p.sim.ledger.event(r.Header.Get("Idempotency-Key"))
 		c := &caller{process: p, client: client, event: e, attempt: uuid.NewString()}
 		result := c.run()
 		if !result.Accepted {
@@ -65,12 +67,12 @@ func (c *caller) run() warifu.Result {
 	for try := 1; ; try++ {
 		result, err := c.try()
 		if c.observes && !c.started {
-			c.world.check(fmt.Errorf("%s observes, but did not run %s: %w", c.id, c.event.name, err))
+			c.sim.check(fmt.Errorf("%s observes, but did not run %s: %w", c.id, c.event.name, err))
 		}
 		if result.Accepted || errors.Is(err, warifu.ErrClosed) {
 			return result
 		}
-		c.world.ledger.note(c.event, "%s on %s fails: %.120v", c.event.style, c.id, err)
+		c.sim.ledger.note(c.event, "%s on %s fails: %.120v", c.event.style, c.id, err)
 		switch {
 		case c.started && !result.Applied, errors.Is(err, warifu.ErrAttemptEnded):
 			c.attempt = uuid.NewString()
@@ -159,7 +161,7 @@ func (c *caller) resend(call func() error) error {
 func (c *caller) runRenewing(g warifu.Grant, handler warifu.Handler) (warifu.Completion, error) {
 	ctx, cancel := context.WithCancelCause(c.life)
 	defer cancel(nil)
-	c.world.tasks.Go(func() { c.renew(ctx, g, func() { cancel(warifu.ErrLeaseLost) }) })
+	c.sim.tasks.Go(func() { c.renew(ctx, g, func() { cancel(warifu.ErrLeaseLost) }) })
 	return handler(ctx, g)
 }
 

@@ -9,6 +9,8 @@ import (
 	"time"
 )
 
+// This file simulates TCP connections on virtual time, which faults can stall or reset.
+
 // windowBytes bounds unread data, so that a peer that stops reading blocks the writer. Links to
 // Warifu have no bound, because a blocked HTTP/2 writer holds a mutex and stops virtual time.
 const windowBytes = 128 << 10

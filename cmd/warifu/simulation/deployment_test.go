@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// This file has the faults that roll out a new worker configuration: another consumer name, or observe
+// mode, in which every handler runs and Warifu only reports what it would have decided.
+
 // deployment is the configuration that a worker reads as it starts.
 type deployment struct {
 	consumer string // the service's name, or an alias

@@ -3,6 +3,6 @@
 // overlapping random faults. See docs/design/simulation.md.
 //
 // Read the test files in this order: simulation (the entry point), plan (the scenario derived from
-// a random seed), world (the state of one run), faults, ledger (the record of what happened) and
+// a random seed), lifecycle (the state of one run), faults, ledger (the record of what happened) and
 // judge (the checks on that record). Each other file simulates one part of the system.
 package simulation

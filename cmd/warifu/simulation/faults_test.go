@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// This file has the faults that a plan draws from. beginFault and set each return a function that ends
+// their effect, hence the form "defer f()()".
+
 type faultKind struct {
 	name   string
 	inject func(context.Context, fault)
@@ -14,13 +17,13 @@ type faultKind struct {
 var faultKinds = []faultKind{
 	{"crash", func(ctx context.Context, f fault) { f.restart(ctx, f.someWorkers(), true) }},
 	{"drain", func(ctx context.Context, f fault) { f.restart(ctx, f.someWorkers(), false) }},
-	{"pause", func(ctx context.Context, f fault) { f.hold(ctx, f.someWorkers(), paused) }},
+	{"pause", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someWorkers(), paused) }},
 	{"crash", func(ctx context.Context, f fault) { f.restart(ctx, f.someServers(), true) }},
 	{"drain", func(ctx context.Context, f fault) { f.restart(ctx, f.someServers(), false) }},
-	{"pause", func(ctx context.Context, f fault) { f.hold(ctx, f.someServers(), paused) }},
+	{"pause", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someServers(), paused) }},
 
-	{"partition", func(ctx context.Context, f fault) { f.hold(ctx, f.someWorkers(), partitioned) }},
-	{"lost responses", func(ctx context.Context, f fault) { f.hold(ctx, f.someWorkers(), lossy) }},
+	{"partition", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someWorkers(), partitioned) }},
+	{"lost responses", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someWorkers(), lossy) }},
 	{"dropped connections", func(_ context.Context, f fault) { f.breakLinks(func(l *link) { l.reset = true }) }},
 	{"silent connections", func(_ context.Context, f fault) { f.breakLinks(func(l *link) { l.silent = true }) }},
 	{"lost broker calls", loseBrokerCalls},
@@ -52,7 +55,7 @@ func storeSlow(h *host) *condition   { return &h.storeSlow }
 // fault is one injection. Each reports its severity to the ledger, which decides what it can excuse.
 type fault struct {
 	plannedFault
-	*world
+	*simulation
 }
 
 func (f fault) someWorkers() []*host {
@@ -71,11 +74,12 @@ func (f fault) severityOf(hosts []*host) severity {
 	return outage
 }
 
-func (f fault) hold(ctx context.Context, hosts []*host, of func(*host) *condition) {
+// setCondition puts the hosts in a condition for the fault's duration.
+func (f fault) setCondition(ctx context.Context, hosts []*host, conditionOf func(*host) *condition) {
 	defer f.ledger.beginFault(f.kind.name, hosts, f.severityOf(hosts))()
 	defer f.network.each(func(*link) {}) // wakes stalled readers
 	for _, h := range hosts {
-		defer of(h).set()()
+		defer conditionOf(h).set()()
 	}
 	sleep(ctx, f.duration)
 }
@@ -121,11 +125,11 @@ func loseBrokerCalls(ctx context.Context, f fault) {
 }
 
 // impairStore is an outage even on one server, because its clients stay connected to it.
-func (f fault) impairStore(ctx context.Context, of func(*host) *condition) {
+func (f fault) impairStore(ctx context.Context, conditionOf func(*host) *condition) {
 	hosts := f.someServers()
 	defer f.ledger.beginFault(f.kind.name, hosts, outage)()
 	for _, h := range hosts {
-		defer of(h).set()()
+		defer conditionOf(h).set()()
 	}
 	sleep(ctx, f.duration)
 }
@@ -165,14 +169,14 @@ const (
 func (f fault) withWrongClock(during func(*host)) {
 	h, step := pick(f.random, f.servers...), f.clockStep()
 	step = pick(f.random, step, step, -step)
-	// A store can only be right if its clock or its own time is.
+	// A store can keep the right time only if its host's clock or its own last reading is right.
 	p := h.current.Load()
 	if !p.listening() || p.storeTime.LastTime().Suspect() || !h.clockError.CompareAndSwap(0, int64(step)) {
 		return
 	}
 	defer h.clockError.Store(0)
 	defer f.ledger.beginFault(fmt.Sprintf("%s (%s)", f.kind.name, step.Round(time.Second)), []*host{h}, outage)()
-	began, believed := f.ledger.now(), make(chan time.Duration, 1)
+	start, believed := f.ledger.now(), make(chan time.Duration, 1)
 	time.AfterFunc(time.Second, func() {
 		if p.exited() {
 			believed <- believedAtStart
@@ -181,10 +185,10 @@ func (f fault) withWrongClock(during func(*host)) {
 		}
 	})
 	during(h)
-	f.ledger.clockStepped(began)
-	f.ledger.locked(func() { f.ledger.wrongClocks = append(f.ledger.wrongClocks, span{began, f.ledger.now()}) })
-	if limit := <-believed; f.sharedStore == nil && step > time.Hour && f.ledger.now()-began >= limit {
-		f.ledger.wrongClockBelieved(began)
+	f.ledger.clockStepped(start)
+	f.ledger.locked(func() { f.ledger.wrongClocks = append(f.ledger.wrongClocks, span{start, f.ledger.now()}) })
+	if limit := <-believed; f.sharedStore == nil && step > time.Hour && f.ledger.now()-start >= limit {
+		f.ledger.wrongClockBelieved(start)
 	}
 }
 

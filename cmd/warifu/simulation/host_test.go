@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
+// This file simulates machines, their supervisors, and the processes that run on them.
+
 const (
 	// killAfter is how long the supervisor lets a process drain.
 	killAfter       = 45 * time.Second
@@ -24,7 +26,7 @@ const (
 // host is a machine whose supervisor keeps one server or worker running.
 type host struct {
 	random
-	world   *world
+	sim     *simulation
 	name    string
 	service *service // nil on a server
 	current atomic.Pointer[process]
@@ -48,10 +50,10 @@ type process struct {
 	storeTime  storetime.Keeper // set before a server listens
 	crashed    chan struct{}
 	crash      func()
-	// remains returns what a power failure at its first call leaves of the disk.
-	remains    func() *crashdisk.Disk
-	writesLeft atomic.Int64 // until a power failure, if positive
-	wrongID    bool         // set before a worker consumes
+	// diskAfterCrash returns what a power failure at its first call leaves of the disk.
+	diskAfterCrash func() *crashdisk.Disk
+	writesLeft     atomic.Int64 // until a power failure, if positive
+	wrongID        bool         // set before a worker consumes
 
 	life, serving context.Context //nolint:containedctx // they end with SIGKILL and SIGTERM
 	kill, drain   context.CancelFunc
@@ -63,28 +65,28 @@ func (p *process) exited() bool { return p.life.Err() != nil }
 func (p *process) awake() bool { return p.paused.awaitClear(p.life) }
 
 func (h *host) supervise(ctx context.Context, main func(*process) error) {
-	w := h.world
+	sim := h.sim
 	p := h.newProcess(ctx, 0, crashdisk.New())
 	for n := 1; h.down.awaitClear(ctx); n++ {
 		running := p
 		h.current.Store(p)
-		w.ledger.noteHost(h, "%s starts", p.id)
-		w.tasks.Go(func() {
+		sim.ledger.noteHost(h, "%s starts", p.id)
+		sim.tasks.Go(func() {
 			defer running.crash()
 			if err := main(running); err != nil && !running.exited() {
-				w.ledger.noteHost(h, "%s fails: %v", running.id, err)
+				sim.ledger.noteHost(h, "%s fails: %v", running.id, err)
 			}
 		})
 		p.awaitExit()
 		// At a random nanosecond every other goroutine is blocked, so the disks are at rest.
 		// They are copied before the kill, so that no clean-up reaches them.
 		time.Sleep(1 + h.upTo(time.Microsecond))
-		w.ledger.exit(p)
-		w.check(w.ledger.judgeShutdown(p))
-		p = h.newProcess(ctx, n, p.remains())
-		w.check(os.CopyFS(p.dir, os.DirFS(running.dir)))
+		sim.ledger.exit(p)
+		sim.check(sim.ledger.judgeShutdown(p))
+		p = h.newProcess(ctx, n, p.diskAfterCrash())
+		sim.check(os.CopyFS(p.dir, os.DirFS(running.dir)))
 		running.kill()
-		w.network.disconnect(running)
+		sim.network.disconnect(running)
 		sleep(ctx, h.between(100*time.Millisecond, restartDelayMax))
 	}
 }
@@ -104,11 +106,11 @@ func (p *process) awaitExit() {
 func (h *host) newProcess(ctx context.Context, n int, disk *crashdisk.Disk) *process {
 	p := &process{host: h, id: fmt.Sprintf("%s-%d", h.name, n), disk: disk, listener: newListener(), crashed: make(chan struct{})}
 	p.crash = sync.OnceFunc(func() { close(p.crashed) })
-	p.remains = sync.OnceValue(func() *crashdisk.Disk {
+	p.diskAfterCrash = sync.OnceValue(func() *crashdisk.Disk {
 		return disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(h.random, 0, 50, 100), RNG: h.fork().Rand})
 	})
-	p.dir = filepath.Join(h.world.dir, p.id)
-	h.world.check(os.Mkdir(p.dir, 0o700))
+	p.dir = filepath.Join(h.sim.dir, p.id)
+	h.sim.check(os.Mkdir(p.dir, 0o700))
 	p.life, p.kill = context.WithCancel(ctx)
 	p.serving, p.drain = context.WithCancel(p.life)
 	return p

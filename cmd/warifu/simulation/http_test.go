@@ -17,6 +17,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
+// This file simulates HTTP services behind the idempotency middleware or the proxy, and their clients.
+
 const (
 	principal       = "account"
 	orderPath       = "/orders"
@@ -43,11 +45,11 @@ func (p *process) serveMiddleware(client *warifu.Client, log *slog.Logger) error
 // serveProxy runs the proxy as a sidecar: it shares its service's crashes and pauses.
 func (p *process) serveProxy(client *warifu.Client, log *slog.Logger) error {
 	upstream := newListener()
-	p.world.tasks.Go(func() { _ = p.serveHTTP(p.life, upstream, http.HandlerFunc(p.serveOrder)) })
+	p.sim.tasks.Go(func() { _ = p.serveHTTP(p.life, upstream, http.HandlerFunc(p.serveOrder)) })
 	h, err := proxy.New(proxy.Config{
 		Client: client, Upstream: &url.URL{Scheme: "http", Host: "service.test"}, Routes: []proxy.Route{proxy.DefaultRoute(p.consumer)}, Logger: log,
 		Dial: func(context.Context, string, string) (net.Conn, error) {
-			return p.world.network.connect(p, p, upstream)
+			return p.sim.network.connect(p, p, upstream)
 		},
 	})
 	if err != nil {
@@ -62,7 +64,7 @@ func (p *process) serveProxy(client *warifu.Client, log *slog.Logger) error {
 
 func (p *process) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) error {
 	srv := &http.Server{Handler: h}
-	p.world.tasks.Go(func() { _ = srv.Serve(l) })
+	p.sim.tasks.Go(func() { _ = srv.Serve(l) })
 	<-ctx.Done()
 	grace, cancel := context.WithTimeout(p.life, shutdownTimeout)
 	defer cancel()
@@ -73,7 +75,7 @@ func (p *process) serveHTTP(ctx context.Context, l net.Listener, h http.Handler)
 }
 
 func (p *process) serveOrder(w http.ResponseWriter, r *http.Request) {
-	e := p.world.ledger.event(r.Header.Get("Idempotency-Key"))
+	e := p.sim.ledger.event(r.Header.Get("Idempotency-Key"))
 	fence, _ := strconv.ParseInt(r.Header.Get("Warifu-Fence"), 10, 64)
 	g, ok := idemhttp.Grant(r.Context())
 	if ok {
@@ -93,22 +95,22 @@ func (p *process) serveOrder(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// request is an HTTP client that retries until it gets a 200.
-func (w *world) request(ctx context.Context, e *event, r random, stall bool) {
+// request acts as an HTTP client that retries until it gets a 200.
+func (sim *simulation) request(ctx context.Context, e *event, r random, stall bool) {
 	id := e.name
 	if e.service.entry != viaCaller {
 		id = idemhttp.EventID(principal, http.MethodPost, orderPath, e.name)
 	}
-	w.ledger.sent(e, id)
+	sim.ledger.sent(e, id)
 	timeout := pick(r, 10*time.Second, responseTimeoutMax)
 	for delay := r.between(time.Second, time.Minute); ctx.Err() == nil; delay = min(2*delay, time.Minute) {
-		status, body, err := post(ctx, w.httpClient(e.service, timeout), e, stall)
+		status, body, err := post(ctx, sim.httpClient(e.service, timeout), e, stall)
 		if err == nil && status == http.StatusOK {
-			w.checkResult(e, body)
-			w.ledger.settled(e)
+			sim.checkResult(e, body)
+			sim.ledger.settled(e)
 			return
 		}
-		w.ledger.note(e, "the client gets status %d, error %v", status, err)
+		sim.ledger.note(e, "the client gets status %d, error %v", status, err)
 		stall = stall && status != http.StatusOK
 		if errors.Is(err, context.DeadlineExceeded) { // an observing worker replays nothing, so only a longer wait helps
 			timeout = min(2*timeout, responseTimeoutMax)
@@ -117,11 +119,11 @@ func (w *world) request(ctx context.Context, e *event, r random, stall bool) {
 	}
 }
 
-func (w *world) httpClient(s *service, responseTimeout time.Duration) *http.Client {
+func (sim *simulation) httpClient(s *service, responseTimeout time.Duration) *http.Client {
 	transport := &http.Transport{
 		DisableKeepAlives: true, ResponseHeaderTimeout: responseTimeout,
 		DialContext: func(context.Context, string, string) (net.Conn, error) {
-			return w.network.balance(nil, w.workersOf(s))
+			return sim.network.balance(nil, sim.workersOf(s))
 		},
 	}
 	return &http.Client{Transport: transport, Timeout: readerStall + 3*time.Minute}

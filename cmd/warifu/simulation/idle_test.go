@@ -24,12 +24,12 @@ func (s *statsCounter) Stats(ctx context.Context) (storage.Stats, error) {
 
 func TestIdleServerGathersNoMetricsAndRarelyReadsStoreStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, &plan{random: newRandom(1), servers: 1})
-		w.sharedStore = newSharedStore(w.now)
-		store := &statsCounter{Store: w.sharedStore.Store}
-		w.sharedStore.Store = store
-		w.startServers()
-		defer w.close()
+		sim := newSimulation(t, &plan{random: newRandom(1), servers: 1})
+		sim.sharedStore = newSharedStore(sim.now)
+		store := &statsCounter{Store: sim.sharedStore.Store}
+		sim.sharedStore.Store = store
+		sim.startServers()
+		defer sim.close()
 
 		const idle = 10 * time.Minute
 		time.Sleep(time.Minute + time.Second/2) // between two rounds of each loop

@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// The judge checks the ledger, which records what happened to each event in a simulation. This file has
+// its rules for bad messages, the order of messages, and shutdown times.
+
 const (
 	// promptBound is how long bad messages may delay a healthy event.
 	promptBound   = 30 * time.Second
@@ -31,14 +34,14 @@ func judgeIsolation(v *verdict, h *history) {
 // judgeKeyOrder checks that a message runs only after the earlier ones of its key. A message that
 // cannot stay in the source, such as one in doubt, has left that order.
 func (l *ledger) judgeKeyOrder(v *verdict) {
-	type lane struct {
+	type orderKey struct {
 		*service
 		key string
 	}
-	lanes := map[lane][]*history{}
+	byKey := map[orderKey][]*history{}
 	for _, h := range l.histories {
 		if h.key != "" {
-			lanes[lane{h.service, h.key}] = append(lanes[lane{h.service, h.key}], h)
+			byKey[orderKey{h.service, h.key}] = append(byKey[orderKey{h.service, h.key}], h)
 		}
 	}
 	for _, h := range l.histories {
@@ -46,7 +49,7 @@ func (l *ledger) judgeKeyOrder(v *verdict) {
 			continue
 		}
 		start := h.runs[0].from
-		for _, earlier := range lanes[lane{h.service, h.key}] {
+		for _, earlier := range byKey[orderKey{h.service, h.key}] {
 			if earlier.sentAt[0] < h.sentAt[0] && earlier.leftOrder > start && earlier.count(func(r *run) bool { return r.effect && r.from <= start }) == 0 {
 				v.add(keyOrder, h, "the event overtook "+earlier.name)
 				break

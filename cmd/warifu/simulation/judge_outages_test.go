@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// The judge checks the ledger, which records what happened to each event in a simulation. This file
+// decides whether the injected faults explain a lost lease or an unprotected run.
+
 const (
 	// leaseLeftMin is the least that remains of a lease when an outage begins: 30 s, less the
 	// longest renewal interval.
@@ -25,7 +28,7 @@ func (l *ledger) judgeProtection(v *verdict, h *history) {
 		switch {
 		case r.leaseLost > 0 && !l.forcedLeaseLoss(r, r.leaseLost):
 			v.add(available, h, fmt.Sprint("no outage explains the lease lost at ", r.leaseLost.Round(time.Millisecond)))
-		case r.unprotected && l.calmFor(recoveryBound, r.process.host, span{r.from - recoveryBound, r.from}):
+		case r.unprotected && l.hasCalmPeriod(recoveryBound, r.process.host, span{r.from - recoveryBound, r.from}):
 			v.add(available, h, fmt.Sprint("no outage explains the unprotected run at ", r.from.Round(time.Millisecond)))
 		}
 	}
@@ -39,8 +42,8 @@ func (l *ledger) forcedLeaseLoss(r *run, at time.Duration) bool {
 		return true
 	}
 	renewals := span{r.leaseLost - leaseLeftMin, r.leaseLost}
-	if r.leaseLost == 0 { // the store may have applied a renewal that the worker never heard of
-		end := min(at, r.history.leaseLapses[r.fence])
+	if r.leaseLost == 0 { // the store may have applied a renewal that the worker got no response to
+		end := min(at, r.history.leaseExpiries[r.fence])
 		renewals = span{end - leaseMax - leaseLeftMin, end}
 	}
 	return l.longestOutage(r.process.host, renewals) >= leaseLeftMin-leaseMargin
@@ -85,8 +88,8 @@ func (l *ledger) outages(worker *host, s span) (found []span) {
 	return found
 }
 
-// calmFor reports whether s contains a period of d without an outage.
-func (l *ledger) calmFor(d time.Duration, worker *host, s span) bool {
+// hasCalmPeriod reports whether s contains a period of d without an outage.
+func (l *ledger) hasCalmPeriod(d time.Duration, worker *host, s span) bool {
 	for _, o := range l.outages(worker, s) {
 		if o.from-s.from >= d {
 			return true

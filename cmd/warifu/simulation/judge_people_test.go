@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// This file checks I12: once faults end, a person is needed only if no running process knows
-// whether the effect happened, or if the message itself is bad.
+// This file checks guarantee I12 against the ledger of a simulation: once faults end, a person is needed
+// only if no running process knows whether the effect happened, or if the message itself is bad. A claim
+// in doubt and a dead letter each need a person.
 
 const (
 	// abandonBound is how long a client may take after an outage to abandon an attempt.
@@ -21,19 +22,19 @@ const (
 	personPrefix = "person: "
 )
 
-// need says whether an event needs a person.
-type need int
+// intervention classifies an event's need for a person.
+type intervention int
 
 const (
-	notYet    need = iota // a running process knows the outcome, and a fault keeps it from reporting
-	justified             // I12 allows it
-	needless
+	notYet    intervention = iota // a running process knows the outcome, and a fault keeps it from reporting
+	justified                     // I12 allows it
+	needless                      // a violation
 )
 
 // judgePeople counts each event once, under the first cause.
 func (l *ledger) judgePeople(v *verdict, h *history) {
 	counted := false
-	judge := func(cause string, n need) {
+	judge := func(cause string, n intervention) {
 		if n == needless {
 			v.add(unattended, h, cause)
 		}
@@ -66,8 +67,8 @@ func (c counts) people() string {
 	return fmt.Sprintf("%d of %d events needed a person%s", total, c["events"], &causes)
 }
 
-// explainDoubt asks what the holder of the grant in doubt knew, and whether it had time to say so.
-func (l *ledger) explainDoubt(h *history, d doubt) (string, need) {
+// explainDoubt determines what the holder of the grant in doubt knew, and whether it had time to report it.
+func (l *ledger) explainDoubt(h *history, d doubt) (string, intervention) {
 	i := slices.IndexFunc(h.records, func(s recordState) bool { return s.fence == d.fence })
 	if i < 0 {
 		return "no grant was traced for a claim in doubt", needless
@@ -75,19 +76,19 @@ func (l *ledger) explainDoubt(h *history, d doubt) (string, need) {
 	grant := h.records[i]
 	exit := cmp.Or(l.exits[grant.holder], never)
 	stopped := l.stopped(grant.holder)
-	knew, bound, what := grant.at, abandonBound, "that its handler never started"
+	knownSince, bound, what := grant.at, abandonBound, "that its handler never started"
 	r := h.runOf(&grant)
 	if r != nil {
 		if r.to < min(exit, d.at) && r.outcomeUnknown() {
 			return "a handler ended with an unknown outcome", justified
 		}
-		knew, bound, what = r.to, recoveryBound, "its handler's outcome"
+		knownSince, bound, what = r.to, recoveryBound, "its handler's outcome"
 	}
 	unused := r == nil || r.to < d.at && !r.effect
 	switch {
-	case h.style.ownID && unused && l.disturbed(grant.holder.host, span{knew - abandonBound, knew + abandonBound}):
+	case h.style.ownID && unused && l.disturbed(grant.holder.host, span{knownSince - abandonBound, knownSince + abandonBound}):
 		return "a fault hid a grant or lost a release, and the caller had supplied the attempt ID", justified
-	case l.calmFor(bound, grant.holder.host, span{knew, min(d.at, stopped)}):
+	case l.hasCalmPeriod(bound, grant.holder.host, span{knownSince, min(d.at, stopped)}):
 		return "in doubt, although a running worker knew " + what, needless
 	case exit <= d.at:
 		return "a worker died while it held a grant", justified
@@ -111,8 +112,8 @@ func (r *run) outcomeUnknown() bool {
 	return r.effect && r.outcome != succeeded || r.history.service.entry == viaProxy && r.cancelled
 }
 
-func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, need) {
-	// A copy of a large message has no room for its reason.
+func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, intervention) {
+	// A copy of a large message has no space for its reason header.
 	is := func(r consumer.Reason) bool { return d.reason == r || d.reason == "" && h.large }
 	failing := h.failingFor(d.at) >= h.service.retryPeriod-time.Second
 	switch {
@@ -128,7 +129,7 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, need) {
 		return "the store's clock was wrong", justified
 	case h.large && h.service.brokerIDs && h.mustBeParked(d.at):
 		return "the message is too large to copy", justified
-	case h.failures == always:
+	case h.failures == alwaysFails:
 		return "a bad message was dead-lettered before its retry period ended", needless
 	}
 	return "a healthy event was dead-lettered as " + string(d.reason), needless

@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// This file judges the runs that have no lease. Their workers report them afterwards.
+// This file checks the runs that have no lease, in the ledger of a simulation. A run is unprotected if its
+// claim failed open, and observed if its worker is in observe mode. Workers must report both afterwards.
 
 const (
 	// reportBound is how long a client may take after an outage to report a run.
@@ -24,7 +25,7 @@ func (l *ledger) judgeReports(v *verdict, h *history) {
 	for _, r := range h.effects() {
 		switch {
 		case r.unprotected && r.reconciled == never && l.couldReport(r, l.now()):
-			v.add(reported, h, fmt.Sprint("nobody reconciled the unprotected run at ", r.from.Round(time.Millisecond)))
+			v.add(reported, h, fmt.Sprint("no worker reconciled the unprotected run at ", r.from.Round(time.Millisecond)))
 		case r.observed && len(h.records) == 0 && !h.hasFinding(r) && l.couldReport(r, l.now()) && !h.outlived(l.trueTime()):
 			v.add(reported, h, fmt.Sprint("the store has no record of the observed run at ", r.from.Round(time.Millisecond)))
 		}
@@ -44,7 +45,7 @@ func (l *ledger) explainObserved(first, second *run) (cause string, allowed bool
 		return "the second run was observed", true
 	case second.unprotected:
 		return "an unprotected run followed an observed one", true
-	case h.outlived(second.began):
+	case h.outlived(second.started):
 		return "the record expired", true
 	case l.believedWrongClock(span{h.sentAt[0], second.from}):
 		return "a wrong clock outlasted the jump detection", true
@@ -77,12 +78,12 @@ func (l *ledger) couldReport(r *run, before time.Duration) bool {
 	for _, refused := range l.refusals(span{known, before}) {
 		known = max(known, refused.to)
 	}
-	if l.calmFor(reportBound, r.process.host, span{known, min(before, stopped)}) {
+	if l.hasCalmPeriod(reportBound, r.process.host, span{known, min(before, stopped)}) {
 		return true
 	}
 	for p, started := range l.starts {
 		inherits := r.history.service.fileJournal && p.host == r.process.host && started > r.from
-		if inherits && l.calmFor(reportBound, p.host, span{max(known, started), min(before, l.stopped(p))}) {
+		if inherits && l.hasCalmPeriod(reportBound, p.host, span{max(known, started), min(before, l.stopped(p))}) {
 			return true
 		}
 	}

@@ -10,19 +10,20 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A judge that allows too much would let every seed pass. Each case starts from two
-// successful runs of one event under REGRANT, at 100-110 s and 200-210 s.
-func TestJudge(t *testing.T) {
+// The judge checks a simulation's ledger. If it allowed too much, every seed would pass. Each case
+// starts from two successful runs of one event under REGRANT, at 100-110 s and 200-210 s. It applies
+// its changes, and names the only rule that may then be violated.
+func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 	const s = time.Second
 	servers, otherWorker := []*host{{}}, []*host{{service: &service{}}}
 	type change func(*ledger, *history)
 	fault := func(from, to time.Duration, hosts []*host, level severity) change {
 		return func(l *ledger, _ *history) { l.faults = append(l.faults, &faultSpan{span{from, to}, hosts, level}) }
 	}
-	ends := func(o outcome) change { return func(_ *ledger, h *history) { h.runs[0].outcome = o } }
-	exits := func(at time.Duration) change { return func(l *ledger, h *history) { l.exits[h.runs[0].process] = at } }
-	under := func(p policy) change { return func(l *ledger, h *history) { l.policies[h.service][0].policy = p } }
-	dead := func(r consumer.Reason) change {
+	firstRunEnds := func(o outcome) change { return func(_ *ledger, h *history) { h.runs[0].outcome = o } }
+	firstWorkerExits := func(at time.Duration) change { return func(l *ledger, h *history) { l.exits[h.runs[0].process] = at } }
+	withPolicy := func(p policy) change { return func(l *ledger, h *history) { l.policies[h.service][0].policy = p } }
+	deadLettered := func(r consumer.Reason) change {
 		return func(_ *ledger, h *history) { h.runs, h.deadLetters = nil, []deadLetter{{reason: r}} }
 	}
 	switchedToHold := func(firstClaim time.Duration) change {
@@ -48,10 +49,10 @@ func TestJudge(t *testing.T) {
 	losesLease := func(_ *ledger, h *history) { h.runs[0].leaseLost = 108 * s }
 	expires := func(age time.Duration, recreated bool) change {
 		return func(l *ledger, h *history) {
-			h.runs[1].began, h.records = l.start.Add(age), []recordState{{at: 200 * s, fence: 2, first: recreated}}
+			h.runs[1].started, h.records = l.start.Add(age), []recordState{{at: 200 * s, fence: 2, first: recreated}}
 		}
 	}
-	follows := func(leftOrder time.Duration) change {
+	hasPredecessor := func(leftOrder time.Duration) change {
 		return func(l *ledger, h *history) {
 			h.key = "k"
 			earlier := &history{event: &event{service: h.service, key: "k", sentAt: []time.Duration{-s}}, leftOrder: leftOrder}
@@ -59,14 +60,14 @@ func TestJudge(t *testing.T) {
 			l.histories = append(l.histories, earlier)
 		}
 	}
-	recovered := func(a answer, visibleAfterLease time.Duration) change {
+	recovered := func(a lookupResult, visibleAfterLease time.Duration) change {
 		return func(l *ledger, h *history) {
 			h.service.recovers, h.lookups = true, []lookup{{190 * s, a}}
 			h.leaseEnds[1], h.runs[0].visible = l.start, l.start.Add(visibleAfterLease)
 		}
 	}
-	once := func(_ *ledger, h *history) { h.runs = h.runs[:1] }
-	hold, failOpen := under(policy{hold: true}), under(policy{failOpen: true})
+	singleRun := func(_ *ledger, h *history) { h.runs = h.runs[:1] }
+	hold, failOpen := withPolicy(policy{hold: true}), withPolicy(policy{failOpen: true})
 	failsOpen := func(_ *ledger, h *history) {
 		h.runs[0].fence, h.runs[0].unprotected = 0, true
 		h.runs[0].reconciled = 250 * s
@@ -81,92 +82,92 @@ func TestJudge(t *testing.T) {
 	observed := func(i int) change {
 		return func(_ *ledger, h *history) { h.runs[i].fence, h.runs[i].observed = 0, true }
 	}
-	stored := func(states ...recordState) change { return func(_ *ledger, h *history) { h.records = states } }
+	withRecords := func(states ...recordState) change { return func(_ *ledger, h *history) { h.records = states } }
 	regranted := recordState{at: 200 * s, fence: 2, state: claim.InProgress}
 	restarts := func(l *ledger, h *history) { l.starts[&process{host: h.runs[0].process.host}] = 115 * s }
 	renamed := func(_ *ledger, h *history) { h.runs[1].process.consumer = "alias" }
-	calls := func(style callStyle) change { return func(_ *ledger, h *history) { h.style = style } }
+	withCallStyle := func(style callStyle) change { return func(_ *ledger, h *history) { h.style = style } }
 	sameProcess := func(_ *ledger, h *history) { h.runs[1].process = h.runs[0].process }
 	fullStore := func(l *ledger, _ *history) { l.storeFull = []span{{100 * s, 190 * s}} }
-	observerHolds := stored(recordState{fence: 1, state: claim.InProgress, holder: &process{deployment: deployment{observes: true}}})
+	observerHolds := withRecords(recordState{fence: 1, state: claim.InProgress, holder: &process{deployment: deployment{observes: true}}})
 	longOutage := fault(112*s, 195*s, servers, outage)
 
 	for name, c := range map[string]struct {
 		want    rule // empty: allowed
 		changes []change
 	}{
-		"no cause":                    {noRepeat, nil},
-		"handler failure":             {"", []change{ends(failed)}},
-		"crash before the completion": {"", []change{exits(111 * s)}},
-		"crash long after the run":    {noRepeat, []change{exits(190 * s)}},
-		"outage until the takeover":   {"", []change{fault(105*s, 195*s, servers, outage)}},
-		"outage that ended in time":   {noRepeat, []change{fault(105*s, 150*s, servers, outage)}},
-		"outage of another worker":    {noRepeat, []change{fault(105*s, 195*s, otherWorker, outage)}},
-		"outage after the completion": {noRepeat, []change{completed, fault(105*s, 195*s, servers, outage)}},
-		"one frozen server":           {noRepeat, []change{ends(interrupted), fault(105*s, 195*s, servers, survivable)}},
-		"HOLD":                        {noRepeat, []change{hold, ends(failed)}},
-		"HOLD before the first claim": {noRepeat, []change{switchedToHold(50 * s), ends(failed)}},
-		"HOLD after the first claim":  {"", []change{switchedToHold(-100 * s), ends(failed)}},
-		"HOLD and a retry":            {"", []change{hold, func(_ *ledger, h *history) { h.retried = []int64{1} }}},
-		"effect after the delay":      {"", []change{recovered(effectMissing, recoveryDelay+s)}},
-		"effect within the delay":     {noRepeat, []change{recovered(effectMissing, recoveryDelay)}},
-		"rerun after a failed lookup": {noRepeat, []change{recovered(lookupFailed, recoveryDelay+s)}},
-		"unprotected, FAIL_CLOSED":    {noRepeat, []change{unprotected, finding}},
-		"unprotected with a finding":  {"", []change{failOpen, unprotected, finding}},
-		"unprotected without one":     {noRepeat, []change{failOpen, unprotected}},
-		"memory journal and a crash":  {"", []change{failOpen, unprotected, unreconciled, exits(130 * s)}},
-		"file journal and a crash":    {noRepeat, []change{failOpen, unprotected, fileJournal, exits(150 * s)}},
-		"ignored journal":             {noRepeat, []change{failOpen, unprotected, fileJournal, sameHost, finding}},
-		"falling tokens":              {fenceOrder, []change{func(_ *ledger, h *history) { h.runs, h.records = h.runs[:1], []recordState{{fence: 2}, {fence: 1}} }}},
-		"no effect":                   {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
-		"still queued":                {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
-		"healthy but dead-lettered":   {unattended, []change{dead(consumer.ReasonHandlerFailed)}},
-		"failed for the period":       {"", []change{failsFor(time.Hour)}},
-		"failed for less":             {unattended, []change{failsFor(59 * time.Minute)}},
-		"blamed without a crash":      {unattended, []change{dead(consumer.ReasonCrashed)}},
-		"doubt after a success":       {unattended, []change{inDoubt}},
-		"doubt after a failure":       {"", []change{inDoubt, ends(failed)}},
-		"doubt after a crash":         {"", []change{inDoubt, exits(111 * s)}},
-		"doubt after a late crash":    {unattended, []change{inDoubt, exits(200 * s)}},
-		"doubt during an outage":      {"", []change{inDoubt, fault(105*s, 290*s, servers, outage)}},
-		"doubt after an outage":       {unattended, []change{inDoubt, fault(105*s, 200*s, servers, outage)}},
-		"doubt about an unused grant": {unattended, []change{inDoubt, neverRan, fault(99*s, 112*s, servers, outage)}},
-		"lease lost in an outage":     {"", []change{once, losesLease, fault(90*s, 100*s, servers, outage)}},
-		"lease lost after an outage":  {available, []change{once, losesLease, fault(50*s, 90*s, servers, outage)}},
-		"lease lost in a blip":        {available, []change{once, losesLease, fault(95*s, 97*s, servers, outage)}},
-		"open with one frozen server": {available, []change{once, failsOpen, fault(90*s, 120*s, servers, survivable)}},
-		"finding about another run":   {noRepeat, []change{failOpen, unprotected, otherFinding}},
-		"expired record":              {"", []change{expires(48*time.Hour, true)}},
-		"expired within retention":    {noRepeat, []change{expires(30*time.Hour, true)}},
-		"old record taken over":       {noRepeat, []change{expires(48*time.Hour, false)}},
-		"overtook its predecessor":    {keyOrder, []change{once, follows(never)}},
-		"overtook one in doubt":       {"", []change{once, follows(50 * s)}},
-		"delayed by bad messages":     {isolation, []change{once, func(_ *ledger, h *history) { h.prompt = true }}},
-		"stalled without a log line":  {noSilence, []change{once, func(_ *ledger, h *history) { h.service.entry, h.runs[0].to = viaQueue, 200*s }}},
-		"new but too old":             {unattended, []change{dead(consumer.ReasonTooOld)}},
+		"no cause":                          {noRepeat, nil},
+		"handler failure":                   {"", []change{firstRunEnds(failed)}},
+		"crash before the completion":       {"", []change{firstWorkerExits(111 * s)}},
+		"crash long after the run":          {noRepeat, []change{firstWorkerExits(190 * s)}},
+		"outage until the takeover":         {"", []change{fault(105*s, 195*s, servers, outage)}},
+		"outage that ended in time":         {noRepeat, []change{fault(105*s, 150*s, servers, outage)}},
+		"outage of another worker":          {noRepeat, []change{fault(105*s, 195*s, otherWorker, outage)}},
+		"outage after the completion":       {noRepeat, []change{completed, fault(105*s, 195*s, servers, outage)}},
+		"one frozen server":                 {noRepeat, []change{firstRunEnds(interrupted), fault(105*s, 195*s, servers, survivable)}},
+		"HOLD":                              {noRepeat, []change{hold, firstRunEnds(failed)}},
+		"HOLD before the first claim":       {noRepeat, []change{switchedToHold(50 * s), firstRunEnds(failed)}},
+		"HOLD after the first claim":        {"", []change{switchedToHold(-100 * s), firstRunEnds(failed)}},
+		"HOLD and a retry":                  {"", []change{hold, func(_ *ledger, h *history) { h.retried = []int64{1} }}},
+		"effect after the delay":            {"", []change{recovered(effectMissing, recoveryDelay+s)}},
+		"effect within the delay":           {noRepeat, []change{recovered(effectMissing, recoveryDelay)}},
+		"rerun after a failed lookup":       {noRepeat, []change{recovered(lookupFailed, recoveryDelay+s)}},
+		"unprotected, FAIL_CLOSED":          {noRepeat, []change{unprotected, finding}},
+		"unprotected with a finding":        {"", []change{failOpen, unprotected, finding}},
+		"unprotected without one":           {noRepeat, []change{failOpen, unprotected}},
+		"memory journal and a crash":        {"", []change{failOpen, unprotected, unreconciled, firstWorkerExits(130 * s)}},
+		"file journal and a crash":          {noRepeat, []change{failOpen, unprotected, fileJournal, firstWorkerExits(150 * s)}},
+		"ignored journal":                   {noRepeat, []change{failOpen, unprotected, fileJournal, sameHost, finding}},
+		"falling tokens":                    {fenceOrder, []change{func(_ *ledger, h *history) { h.runs, h.records = h.runs[:1], []recordState{{fence: 2}, {fence: 1}} }}},
+		"no effect":                         {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
+		"still queued":                      {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
+		"healthy but dead-lettered":         {unattended, []change{deadLettered(consumer.ReasonHandlerFailed)}},
+		"failed for the period":             {"", []change{failsFor(time.Hour)}},
+		"failed for less":                   {unattended, []change{failsFor(59 * time.Minute)}},
+		"crash dead letter without a crash": {unattended, []change{deadLettered(consumer.ReasonCrashed)}},
+		"doubt after a success":             {unattended, []change{inDoubt}},
+		"doubt after a failure":             {"", []change{inDoubt, firstRunEnds(failed)}},
+		"doubt after a crash":               {"", []change{inDoubt, firstWorkerExits(111 * s)}},
+		"doubt after a late crash":          {unattended, []change{inDoubt, firstWorkerExits(200 * s)}},
+		"doubt during an outage":            {"", []change{inDoubt, fault(105*s, 290*s, servers, outage)}},
+		"doubt after an outage":             {unattended, []change{inDoubt, fault(105*s, 200*s, servers, outage)}},
+		"doubt about an unused grant":       {unattended, []change{inDoubt, neverRan, fault(99*s, 112*s, servers, outage)}},
+		"lease lost in an outage":           {"", []change{singleRun, losesLease, fault(90*s, 100*s, servers, outage)}},
+		"lease lost after an outage":        {available, []change{singleRun, losesLease, fault(50*s, 90*s, servers, outage)}},
+		"lease lost in a 2 s outage":        {available, []change{singleRun, losesLease, fault(95*s, 97*s, servers, outage)}},
+		"fails open with one frozen server": {available, []change{singleRun, failsOpen, fault(90*s, 120*s, servers, survivable)}},
+		"finding about another run":         {noRepeat, []change{failOpen, unprotected, otherFinding}},
+		"expired record":                    {"", []change{expires(48*time.Hour, true)}},
+		"expired within retention":          {noRepeat, []change{expires(30*time.Hour, true)}},
+		"old record taken over":             {noRepeat, []change{expires(48*time.Hour, false)}},
+		"overtook its predecessor":          {keyOrder, []change{singleRun, hasPredecessor(never)}},
+		"overtook one in doubt":             {"", []change{singleRun, hasPredecessor(50 * s)}},
+		"delayed by bad messages":           {isolation, []change{singleRun, func(_ *ledger, h *history) { h.prompt = true }}},
+		"stalled without a log line":        {noSilence, []change{singleRun, func(_ *ledger, h *history) { h.service.entry, h.runs[0].to = viaQueue, 200*s }}},
+		"new but too old":                   {unattended, []change{deadLettered(consumer.ReasonTooOld)}},
 
 		"repeat under an alias":            {noRepeat, []change{renamed}},
 		"journal under another name":       {"", []change{failOpen, unprotected, fileJournal, sameHost, renamed, finding}},
-		"unprotected, never reconciled":    {reported, []change{once, unprotected, unreconciled}},
+		"unprotected, never reconciled":    {reported, []change{singleRun, unprotected, unreconciled}},
 		"second run observed":              {"", []change{completed, observed(1)}},
-		"observed, then granted":           {noRepeat, []change{observed(0), stored(regranted)}},
-		"observed during an outage":        {"", []change{observed(0), stored(regranted), longOutage}},
-		"observed with a full store":       {"", []change{observed(0), stored(regranted), fullStore}},
-		"observed and failed":              {"", []change{observed(0), stored(regranted), ends(failed)}},
+		"observed, then granted":           {noRepeat, []change{observed(0), withRecords(regranted)}},
+		"observed during an outage":        {"", []change{observed(0), withRecords(regranted), longOutage}},
+		"observed with a full store":       {"", []change{observed(0), withRecords(regranted), fullStore}},
+		"observed and failed":              {"", []change{observed(0), withRecords(regranted), firstRunEnds(failed)}},
 		"granted after its report":         {noRepeat, []change{observed(0), completed, longOutage}},
-		"observed while another held it":   {"", []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.InProgress})}},
-		"observed after a release":         {noRepeat, []change{observed(0), stored(recordState{at: 90 * s, fence: 1, state: claim.Released})}},
-		"observed, never recorded":         {reported, []change{once, observed(0)}},
-		"observed, with only a finding":    {"", []change{once, observed(0), finding}},
-		"granted after a finding":          {"", []change{observed(0), stored(regranted), finding}},
-		"report lost with its process":     {"", []change{once, observed(0), exits(112 * s), restarts}},
-		"report lost from a file journal":  {reported, []change{once, observed(0), exits(112 * s), restarts, fileJournal}},
-		"observer with a lease":            {reported, []change{once, observerHolds}},
+		"observed while another held it":   {"", []change{observed(0), withRecords(recordState{at: 90 * s, fence: 1, state: claim.InProgress})}},
+		"observed after a release":         {noRepeat, []change{observed(0), withRecords(recordState{at: 90 * s, fence: 1, state: claim.Released})}},
+		"observed, never recorded":         {reported, []change{singleRun, observed(0)}},
+		"observed, with only a finding":    {"", []change{singleRun, observed(0), finding}},
+		"granted after a finding":          {"", []change{observed(0), withRecords(regranted), finding}},
+		"report lost with its process":     {"", []change{singleRun, observed(0), firstWorkerExits(112 * s), restarts}},
+		"report lost from a file journal":  {reported, []change{singleRun, observed(0), firstWorkerExits(112 * s), restarts, fileJournal}},
+		"observer with a lease":            {reported, []change{singleRun, observerHolds}},
 		"Do forgot its completion":         {noRepeat, []change{sameProcess, longOutage}},
-		"Claim keeps no completion":        {"", []change{sameProcess, longOutage, calls(callStyle{usesClaim: true})}},
-		"own attempt ID, lost response":    {"", []change{inDoubt, neverRan, calls(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
-		"own attempt ID, no fault":         {unattended, []change{inDoubt, neverRan, calls(callStyle{ownID: true})}},
-		"own attempt ID, doubt of success": {unattended, []change{inDoubt, calls(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
+		"Claim keeps no completion":        {"", []change{sameProcess, longOutage, withCallStyle(callStyle{usesClaim: true})}},
+		"own attempt ID, lost response":    {"", []change{inDoubt, neverRan, withCallStyle(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
+		"own attempt ID, no fault":         {unattended, []change{inDoubt, neverRan, withCallStyle(callStyle{ownID: true})}},
+		"own attempt ID, doubt of success": {unattended, []change{inDoubt, withCallStyle(callStyle{ownID: true}), fault(99*s, 112*s, servers, outage)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			svc := &service{window: 24 * time.Hour, retryPeriod: time.Hour}
@@ -175,11 +176,11 @@ func TestJudge(t *testing.T) {
 			l.start = time.Now().Add(-time.Hour)
 			h := l.histories[0]
 			h.created = l.start
-			h.leaseLapses[1] = 130 * s
+			h.leaseExpiries[1] = 130 * s
 			for i, from := range []time.Duration{100 * s, 200 * s} {
 				h.runs = append(h.runs, &run{
 					span: span{from, from + 10*s}, history: h, process: &process{host: &host{service: svc}},
-					fence: int64(i + 1), attempt: strconv.Itoa(i), began: l.start, effect: true, outcome: succeeded, reconciled: never,
+					fence: int64(i + 1), attempt: strconv.Itoa(i), started: l.start, effect: true, outcome: succeeded, reconciled: never,
 				})
 			}
 			for _, apply := range c.changes {
@@ -187,7 +188,7 @@ func TestJudge(t *testing.T) {
 			}
 			got := l.judge().violations
 			if (c.want == "") != (len(got) == 0) || slices.ContainsFunc(got, func(v violation) bool { return v.rule != c.want }) {
-				t.Errorf("got %v, want %q", got, c.want)
+				t.Errorf("violations = %v, want only the rule %q (empty: none)", got, c.want)
 			}
 		})
 	}

@@ -8,6 +8,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The judge checks the ledger, which records what happened to each event in a simulation. It allows a
+// repeated effect only if a documented cause explains it. Each explain function returns the cause, and
+// whether the guarantees allow it.
+
 const (
 	// recoveryBound is how long a client may take after an outage to store a completion.
 	recoveryBound = 20 * time.Second
@@ -60,7 +64,7 @@ func (l *ledger) judge() verdict {
 		judgeFences(&v, h)
 		judgeIsolation(&v, h)
 		for _, k := range h.lookups {
-			v.counts["lookup: "+string(k.answer)]++
+			v.counts["lookup: "+string(k.result)]++
 		}
 		v.counts.addRuns(h)
 	}
@@ -127,7 +131,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 	switch {
 	case l.believedWrongClock(span{first.from, second.from}):
 		return "a wrong clock outlasted the jump detection", true
-	case second.began.Sub(first.began) >= h.service.retention()-clockTolerance && !h.service.eventTimes && h.recreated(first.fence, second.fence):
+	case second.started.Sub(first.started) >= h.service.retention()-clockTolerance && !h.service.eventTimes && h.recreated(first.fence, second.fence):
 		return "the record expired", true
 	case first.fence == second.fence:
 		return "one grant ran twice", false
@@ -151,7 +155,7 @@ func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowe
 	switch {
 	case r.outcome == failed && r.to <= at:
 		return "the handler failed after its effect", true
-	case r.outcome == succeeded && l.calmFor(recoveryBound, r.process.host, span{r.to, min(at, stopped)}):
+	case r.outcome == succeeded && l.hasCalmPeriod(recoveryBound, r.process.host, span{r.to, min(at, stopped)}):
 		return "the first run finished, and its worker had time to complete it", false
 	case stopped <= at && (r.outcome != interrupted || stopped <= r.to):
 		return "the worker stopped before the completion", true
@@ -163,15 +167,15 @@ func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowe
 
 func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed bool) {
 	s := first.history.service
-	// The store can compare the runs only when it has heard of both.
-	compared, age, journalLost := second.from, second.began.Sub(first.began), false
+	// The store can compare the runs only once both have been reported.
+	compared, age, journalLost := second.from, second.started.Sub(first.started), false
 	for _, r := range []*run{first, second} {
 		switch {
 		case !r.unprotected:
 		case !l.mayFailOpen(r):
 			return "a run was unprotected under FAIL_CLOSED", false
 		case r.reconciled != never:
-			compared, age = max(compared, r.reconciled), max(age, r.reconciledTime.Sub(first.began))
+			compared, age = max(compared, r.reconciled), max(age, r.reconciledTime.Sub(first.started))
 		case !s.fileJournal && l.exits[r.process] > 0:
 			journalLost = true
 		}
@@ -260,7 +264,7 @@ func (r *run) recordCreated() time.Duration {
 // policyAllows reports whether a matching policy can have applied to the run since the given time.
 func (l *ledger) policyAllows(r *run, since time.Duration, match func(policy) bool) bool {
 	return slices.ContainsFunc(l.policies[r.history.service], func(p *policySpan) bool {
-		return match(p.policy) && p.from <= r.from && !l.calmFor(policyDelay, r.process.host, span{p.to, since})
+		return match(p.policy) && p.from <= r.from && !l.hasCalmPeriod(policyDelay, r.process.host, span{p.to, since})
 	})
 }
 

@@ -19,8 +19,8 @@ import (
 // never is the time of what has not happened. Ledger times are virtual time since the start.
 const never = time.Duration(math.MaxInt64 / 2)
 
-// ledger records what happened. Handlers report their effects under the event's business
-// name, so a wrong event ID cannot hide a repeat.
+// ledger records what happened in a simulation, for the judge to check. Handlers report their effects
+// under the event's business name, so a wrong event ID cannot hide a repeat.
 type ledger struct {
 	start    time.Time
 	trueTime func() time.Time
@@ -80,7 +80,7 @@ type history struct {
 	parksWithoutLookup int // in a row
 	lookups            []lookup
 	leaseEnds          map[int64]time.Time     // by fencing token, on the store's clock
-	leaseLapses        map[int64]time.Duration // the same in ledger time
+	leaseExpiries      map[int64]time.Duration // the same in ledger time
 	deadLetters        []deadLetter
 	deliveries         int           // the most that one of its messages has had
 	leftOrder          time.Duration // when it was first dead-lettered, or parked because it had to be
@@ -110,12 +110,13 @@ type run struct {
 	cancelled   bool          // its context ended before it did
 	leaseLost   time.Duration // when its client reported that, or 0
 	// fence is 0 for an unprotected run, unless the store had granted it and the response was lost.
-	fence                 int64
-	reconciled            time.Duration
-	began, reconciledTime time.Time // in true time
-	visible               time.Time // when lookups start to find the effect, in true time
+	fence                   int64
+	reconciled              time.Duration
+	started, reconciledTime time.Time // in true time
+	visible                 time.Time // when lookups start to find the effect, in true time
 }
 
+// recordState is a state of the event's record, and when the store first showed it.
 type recordState struct {
 	at      time.Duration
 	fence   int64
@@ -146,7 +147,7 @@ func newLedger(p *plan, trueTime func() time.Time) *ledger {
 		processes: map[string]*process{}, starts: map[*process]time.Duration{},
 	}
 	for _, e := range p.events {
-		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}, leaseLapses: map[int64]time.Duration{}, leftOrder: never}
+		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}, leaseExpiries: map[int64]time.Duration{}, leftOrder: never}
 		l.histories = append(l.histories, l.byName[e.name])
 	}
 	return l
@@ -221,7 +222,7 @@ func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *ru
 	l.record(e, fmt.Sprintf("%s starts the handler with token %d and %+v", p.id, fence, p.deployment), func(h *history) {
 		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, observed: p.observes, attempt: attempt}
 		r.unprotected = fence == 0 && !r.observed
-		r.began, r.reconciled = l.trueTime(), never
+		r.started, r.reconciled = l.trueTime(), never
 		earlier, h.runs = len(h.runs), append(h.runs, r)
 	})
 	return r, earlier
@@ -256,7 +257,7 @@ func (l *ledger) stored(rec *claim.Record) {
 	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
 		fence := int64(rec.Fence)
 		if end := rec.LeaseUntil.Std(); end.After(h.leaseEnds[fence]) {
-			h.leaseEnds[fence], h.leaseLapses[fence] = end, l.now()+end.Sub(l.trueTime())
+			h.leaseEnds[fence], h.leaseExpiries[fence] = end, l.now()+end.Sub(l.trueTime())
 		}
 		if !slices.ContainsFunc(h.records, func(s recordState) bool { return s.fence == fence && s.state == rec.State }) {
 			next := recordState{at: l.now(), fence: fence, state: rec.State, attempt: uuid.UUID(rec.AttemptID).String(), first: rec.Attempt == 1, hold: rec.Policy.Hold}

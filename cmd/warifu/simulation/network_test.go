@@ -30,10 +30,10 @@ type network struct {
 
 // newNetwork replaces http.DefaultTransport for the test. The SDK copies its dialer and
 // roots, so the simulation runs the transport that users get.
-func newNetwork(w *world) *network {
-	n := &network{random: w.plan.fork()}
+func newNetwork(sim *simulation) *network {
+	n := &network{random: sim.plan.fork()}
 	original := http.DefaultTransport
-	w.t.Cleanup(func() { http.DefaultTransport = original })
+	sim.t.Cleanup(func() { http.DefaultTransport = original })
 	transport := &http.Transport{ForceAttemptHTTP2: true, IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 10 * time.Second}
 	transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		id, _, _ := strings.Cut(addr, ".")
@@ -44,30 +44,30 @@ func newNetwork(w *world) *network {
 		if from != nil && !from.partitioned.awaitClear(ctx) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ctx.Err()}
 		}
-		return n.balance(from, w.servers)
+		return n.balance(from, sim.servers)
 	}
-	if w.plan.https {
-		n.tls, transport.TLSClientConfig = selfSigned(w)
+	if sim.plan.https {
+		n.tls, transport.TLSClientConfig = selfSigned(sim)
 	}
 	http.DefaultTransport = transport
 	return n
 }
 
-func selfSigned(w *world) (server, client *tls.Config) {
+func selfSigned(sim *simulation) (server, client *tls.Config) {
 	public, private, err := ed25519.GenerateKey(nil)
-	w.check(err)
+	sim.check(err)
 	template := &x509.Certificate{DNSNames: []string{"*.warifu.test"}, NotAfter: time.Now().AddDate(1, 0, 0)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	w.check(err)
+	sim.check(err)
 	leaf, err := x509.ParseCertificate(der)
-	w.check(err)
+	sim.check(err)
 	// P-256 is the fastest key exchange in Go, and a run has thousands of handshakes.
 	client = &tls.Config{RootCAs: x509.NewCertPool(), CurvePreferences: []tls.CurveID{tls.CurveP256}}
 	client.RootCAs.AddCert(leaf)
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}, NextProtos: []string{"h2", "http/1.1"}}, client
 }
 
-// warifuURL has the caller in its host name, which tells the dialer whose faults apply.
+// warifuURL has the caller in its host name, so that the dialer knows whose faults apply.
 // The caller is nil for the operator.
 func (n *network) warifuURL(caller *process) string {
 	scheme, name := "http", "operator"

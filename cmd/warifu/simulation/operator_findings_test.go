@@ -26,7 +26,7 @@ func (o *operator) readFindings(ctx context.Context) error {
 				Other   string `json:"other"`
 			}
 			if strings.HasPrefix(f.GetKind(), settle.KindPrefix) && json.Unmarshal([]byte(f.GetDetails()), &details) == nil {
-				o.world.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind(), details.Attempt, details.Other)
+				o.sim.ledger.finding(recordKey{f.GetConsumer(), f.GetEventId()}, f.GetKind(), details.Attempt, details.Other)
 			}
 		}
 		req.PageToken = page.GetNextPageToken()
@@ -36,30 +36,31 @@ func (o *operator) readFindings(ctx context.Context) error {
 	}
 }
 
-// The balancer sends each page's request to any server.
+// This tests the simulation's own operator. The balancer sends each page's request to any server, so the
+// servers must accept each other's page tokens.
 func TestOperatorReadsEveryPageOfFindingsFromSeveralServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const findings = 1000
 		s := &service{name: "orders"}
 		e := &event{name: "e", service: s}
-		w := newWorld(t, &plan{random: newRandom(1), servers: 3, events: []*event{e}})
-		ctx := w.startServers()
-		defer w.close()
-		w.operator.setUp(ctx)
-		w.ledger.sent(e, e.name)
+		sim := newSimulation(t, &plan{random: newRandom(1), servers: 3, events: []*event{e}})
+		ctx := sim.startServers()
+		defer sim.close()
+		sim.operator.setUp(ctx)
+		sim.ledger.sent(e, e.name)
 		for i := range findings {
 			f := registry.Finding{
 				ID: registry.NewID(), Tenant: 1, Kind: settle.KindPrefix + "ran_twice", State: registry.FindingOpen,
 				Consumer: s.name, EventID: e.name, Details: fmt.Appendf(nil, `{"attempt_id":"%d"}`, i),
 			}
-			_, err := w.sharedStore.Registry.Apply(ctx, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
-			w.check(err)
+			_, err := sim.sharedStore.Registry.Apply(ctx, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(f)}})
+			sim.check(err)
 		}
 
-		w.check(w.operator.readFindings(ctx))
+		sim.check(sim.operator.readFindings(ctx))
 
 		for i := range findings {
-			if !w.ledger.histories[0].hasFinding(&run{attempt: fmt.Sprint(i)}) {
+			if !sim.ledger.histories[0].hasFinding(&run{attempt: fmt.Sprint(i)}) {
 				t.Fatalf("the operator did not see finding %d", i)
 			}
 		}

@@ -23,10 +23,11 @@ const (
 	reason     = "simulation"
 )
 
-// operator administers the installation through its API.
+// operator simulates the person who administers the installation through its API. It changes policies and
+// keys, accepts clocks, and resolves claims in doubt.
 type operator struct {
 	random
-	world     *world
+	sim       *simulation
 	claims    warifuv1connect.ClaimAdminServiceClient
 	tenants   warifuv1connect.TenantAdminServiceClient
 	platform  warifuv1connect.PlatformAdminServiceClient
@@ -40,13 +41,13 @@ type operator struct {
 
 type apiKey struct{ id, secret string }
 
-func newOperator(w *world) *operator {
+func newOperator(sim *simulation) *operator {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.DisableKeepAlives = true // like the CLI, which connects for each command
 	secret, key := tenant.NewKey("test")
-	api := client.Authorized(&http.Client{Transport: transport, Timeout: 10 * time.Second}, w.network.warifuURL(nil), secret)
+	api := client.Authorized(&http.Client{Transport: transport, Timeout: 10 * time.Second}, sim.network.warifuURL(nil), secret)
 	return &operator{
-		random: w.plan.fork(), world: w, key: key, changing: make(chan struct{}, 1), claims: warifuv1connect.NewClaimAdminServiceClient(api),
+		random: sim.plan.fork(), sim: sim, key: key, changing: make(chan struct{}, 1), claims: warifuv1connect.NewClaimAdminServiceClient(api),
 		tenants: warifuv1connect.NewTenantAdminServiceClient(api), platform: warifuv1connect.NewPlatformAdminServiceClient(api),
 		clock: warifuv1connect.NewClockServiceClient(api), aliases: warifuv1connect.NewAliasServiceClient(api),
 	}
@@ -60,7 +61,7 @@ func (o *operator) bootstrap(ctx context.Context, r registry.Registry) {
 			ID: registry.ID{1}, Audit: []registry.AuditEntry{{Actor: "operator", Action: "key.create", Target: o.key.ID, Reason: reason}},
 			Keys: []registry.Write[registry.Key]{registry.Put(registry.Key{ID: o.key.ID, Secret: registry.Hash(o.key.SecretSHA256), Scopes: scopes.Names()})},
 		})
-		o.world.check(err)
+		o.sim.check(err)
 	})
 }
 
@@ -69,7 +70,7 @@ func (o *operator) setUp(ctx context.Context) {
 		_, err := o.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: tenantName, Change: c})
 		return err
 	})
-	for _, s := range o.world.plan.services {
+	for _, s := range o.sim.plan.services {
 		o.putPolicy(ctx, s, s.policy)
 	}
 	o.change(ctx, func(c *warifuv1.Change) error { return o.createKey(ctx, c) })
@@ -84,7 +85,7 @@ func (o *operator) change(ctx context.Context, command func(*warifuv1.Change) er
 		if err := command(&warifuv1.Change{Reason: reason}); err == nil {
 			return
 		} else if time.Now().After(deadline) {
-			o.world.check(fmt.Errorf("an operator's command keeps failing: %w", err))
+			o.sim.check(fmt.Errorf("an operator's command keeps failing: %w", err))
 			return
 		}
 	}
@@ -104,7 +105,7 @@ func (o *operator) putPolicy(ctx context.Context, s *service, p policy) {
 	o.change(ctx, func(c *warifuv1.Change) error {
 		current, _ := o.tenants.GetConsumer(ctx, &warifuv1.GetConsumerRequest{Tenant: tenantName, Name: s.name})
 		c.ExpectedVersion = current.GetConsumer().GetVersion()
-		confirm := o.world.ledger.policySent(s, p)
+		confirm := o.sim.ledger.policySent(s, p)
 		_, err := o.tenants.PutConsumer(ctx, &warifuv1.PutConsumerRequest{Tenant: tenantName, Name: s.name, Policy: wire, Change: c})
 		if err == nil {
 			confirm()
@@ -143,10 +144,10 @@ func (o *operator) rotateKey(ctx context.Context, overlap time.Duration) {
 func (o *operator) watch(ctx context.Context) {
 	for sleep(ctx, o.between(30*time.Second, 4*time.Minute)) {
 		o.checkClock(ctx)
-		asked := o.world.ledger.now()
+		listedAt := o.sim.ledger.now()
 		page, _ := o.claims.ListClaims(ctx, &warifuv1.ListClaimsRequest{Tenant: tenantName, States: []warifuv1.State{warifuv1.State_STATE_IN_DOUBT}, PageSize: 500})
 		for _, c := range page.GetClaims() {
-			o.resolve(ctx, c, asked)
+			o.resolve(ctx, c, listedAt)
 		}
 	}
 }
@@ -157,7 +158,7 @@ func (o *operator) checkClock(ctx context.Context) {
 	state, change := res.GetClock().GetState(), &warifuv1.Change{Reason: reason}
 	var err error
 	switch {
-	case res.GetClock().GetClockTime().AsTime().Sub(o.world.now()).Abs() > 5*time.Second:
+	case res.GetClock().GetClockTime().AsTime().Sub(o.sim.now()).Abs() > 5*time.Second:
 		return
 	case state == warifuv1.ClockState_CLOCK_STATE_BEHIND:
 		_, err = o.clock.RepairClock(ctx, &warifuv1.RepairClockRequest{Change: change})
@@ -166,7 +167,7 @@ func (o *operator) checkClock(ctx context.Context) {
 	default:
 		return
 	}
-	o.world.ledger.note(nil, "the operator accepts the clock (%s); error: %v", state, err)
+	o.sim.ledger.note(nil, "the operator accepts the clock (%s); error: %v", state, err)
 }
 
 // resolve looks up whether the effect happened. Sometimes the operator overlooks it. The operator
@@ -174,17 +175,17 @@ func (o *operator) checkClock(ctx context.Context) {
 // that its help hides no stall.
 func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord, seenAt time.Duration) {
 	key, d := recordKey{c.GetConsumer(), c.GetEventId()}, doubt{seenAt, c.GetFence()}
-	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && !o.world.ledger.needsPerson(key, d) {
+	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && !o.sim.ledger.needsPerson(key, d) {
 		return
 	}
 	req := &warifuv1.ResolveClaimRequest{
 		Tenant: tenantName, Consumer: c.GetConsumer(), EventId: c.GetEventId(), ExpectedFence: c.GetFence(), ExpectedState: c.GetState(),
 		Resolution: warifuv1.Resolution_RESOLUTION_RETRY, Reason: reason,
 	}
-	retry := !o.world.ledger.hasEffect(key) || o.chance(0.1)
+	retry := !o.sim.ledger.hasEffect(key) || o.chance(0.1)
 	if !retry {
 		req.Resolution, req.Completion = warifuv1.Resolution_RESOLUTION_COMPLETE, &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED}
 	}
-	o.world.ledger.resolving(key, d, retry)
+	o.sim.ledger.resolving(key, d, retry)
 	_, _ = o.claims.ResolveClaim(ctx, req)
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// This file derives a simulation's scenario from its seed: the servers, services, events and faults.
+
 const (
 	faultPeriod = 2 * time.Hour
 	// Faults and events cluster in incidents. Spread evenly, they would rarely overlap.
@@ -51,13 +53,13 @@ type service struct {
 	fileJournal bool
 	openAtStart bool // the client fails open until it has fetched the policy
 
-	brokerIDs       bool // the event ID is the broker's sequence number
-	eventTimes      bool
-	deliveryLimit   int
-	saysUnavailable bool // the handler marks an outage of its database
-	handlerTimeout  time.Duration
-	retryPeriod     time.Duration
-	recovers        bool // workers look up events in doubt, and the policy stays HOLD
+	brokerIDs        bool // the event ID is the broker's sequence number
+	eventTimes       bool
+	deliveryLimit    int
+	marksUnavailable bool // the handler marks an outage of its database
+	handlerTimeout   time.Duration
+	retryPeriod      time.Duration
+	recovers         bool // workers look up events in doubt, and the policy stays HOLD
 }
 
 func (s *service) retention() time.Duration { return 2 * s.window }
@@ -141,7 +143,7 @@ func newService(r random, name string, e entry) *service {
 	s.openAtStart = s.policy.failOpen && r.chance(0.3)
 	if e == viaQueue {
 		s.brokerIDs, s.eventTimes, s.deliveryLimit = r.chance(0.4), r.chance(0.5), pick(r, 5, 20)
-		s.saysUnavailable, s.handlerTimeout = r.chance(0.3), pick(r, 0, handlerTimeout)
+		s.marksUnavailable, s.handlerTimeout = r.chance(0.3), pick(r, 0, handlerTimeout)
 	}
 	return s
 }
@@ -160,7 +162,7 @@ func (p *plan) addIncident(at time.Duration, kinds []*faultKind) {
 		})
 	}
 	for range eventsPerIncident {
-		p.addEvent(pick(p.random, p.services...), at-incidentSpan/2+p.upTo(2*incidentSpan)).addTrouble()
+		p.addEvent(pick(p.random, p.services...), at-incidentSpan/2+p.upTo(2*incidentSpan)).addDifficulty()
 	}
 	// Senders repeat old events during an incident, and recent ones when a fault ends.
 	for range eventsPerIncident {
@@ -199,7 +201,8 @@ func (e *event) resend(at time.Duration) {
 	}
 }
 
-func (e *event) addTrouble() {
+// addDifficulty may make the event slow, failing or large, or give it an order key.
+func (e *event) addDifficulty() {
 	e.cancelable = e.service.entry != viaProxy && e.chance(0.5)
 	if e.chance(0.4) {
 		e.work = e.between(5*time.Second, 90*time.Second)
@@ -213,7 +216,7 @@ func (e *event) addTrouble() {
 		return
 	}
 	if e.failure == failsBeforeEffect && e.chance(0.3) {
-		e.failures = always // a poison message
+		e.failures = alwaysFails // a poison message
 	}
 	if e.large = e.chance(0.05); !e.large && e.chance(0.3) {
 		e.key = fmt.Sprint("k", e.IntN(8))
@@ -226,12 +229,12 @@ func (e *event) addTrouble() {
 func (p *plan) progressBound() time.Duration {
 	bad, most := map[string]int{}, 1
 	for _, e := range p.events {
-		if e.key != "" && e.failures == always {
+		if e.key != "" && e.failures == alwaysFails {
 			bad[e.key]++
 			most = max(most, bad[e.key])
 		}
 	}
-	return 30*time.Minute + time.Duration(most+1)*p.queue().retryPeriod
+	return 30*time.Minute + time.Duration(most+1)*p.queueService().retryPeriod
 }
 
 func (p *plan) String() string {

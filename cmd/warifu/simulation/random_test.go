@@ -26,7 +26,7 @@ func newRandom(seed uint64) random {
 }
 
 // fork returns an independent generator, so that goroutine order in one part of the
-// world does not change the choices of another.
+// simulation does not change the choices of another.
 func (r random) fork() random { return newRandom(r.Uint64()) }
 
 func (r random) chance(p float64) bool { return r.Float64() < p }

@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// With recovery, a worker resolves an event in doubt by looking up whether its effect happened. This file
+// simulates those lookups, and decides when they excuse a repeated effect.
+
 const (
 	// lookupLag is how long an effect stays invisible, like a charge in flight. It exceeds the usual
 	// lease, so only recoveryDelay prevents a repeat.
@@ -24,15 +27,15 @@ var errLookup = errors.New("the lookup failed")
 // lookup is one search for an event's effect.
 type lookup struct {
 	at     time.Duration
-	answer answer
+	result lookupResult
 }
 
-type answer string
+type lookupResult string
 
 const (
-	effectFound   answer = "finds the effect"
-	effectMissing answer = "finds nothing"
-	lookupFailed  answer = "fails"
+	effectFound   lookupResult = "finds the effect"
+	effectMissing lookupResult = "finds nothing"
+	lookupFailed  lookupResult = "fails"
 )
 
 func (p *plan) addRecovery() {
@@ -45,7 +48,7 @@ func (p *plan) addRecovery() {
 
 // hasLookup is false for a third worker, which stands for an SDK without recovery.
 func (p *process) hasLookup() bool {
-	return p.service.recovers && slices.Index(p.world.workersOf(p.service), p.host) < 2
+	return p.service.recovers && slices.Index(p.sim.workersOf(p.service), p.host) < 2
 }
 
 // recoverable reports whether the event's message gets to a worker with a lookup. The broker can keep a
@@ -60,9 +63,9 @@ func (p *process) claimOptions() []warifu.ClaimOption {
 	return opts
 }
 
-// lookUp sometimes fails, and sometimes answers so slowly that other attempts come and go.
+// lookUp sometimes fails, and is sometimes so slow that other attempts start and end meanwhile.
 func (p *process) lookUp(ctx context.Context, m *consumer.Message, _ warifu.Doubt) (warifu.Completion, bool, error) {
-	l := p.world.ledger
+	l := p.sim.ledger
 	e, result := l.event(strings.TrimSpace(string(m.Body))), effectMissing
 	var took time.Duration
 	l.locked(func() {
@@ -85,7 +88,7 @@ func (p *process) lookUp(ctx context.Context, m *consumer.Message, _ warifu.Doub
 func (l *ledger) explainRecovery(first *run, takeover time.Duration) (cause string, allowed bool) {
 	h, since := first.history, span{first.granted(), takeover}
 	switch {
-	case !slices.ContainsFunc(h.lookups, func(k lookup) bool { return k.answer == effectMissing && since.overlaps(span{k.at, k.at}) }):
+	case !slices.ContainsFunc(h.lookups, func(k lookup) bool { return k.result == effectMissing && since.overlaps(span{k.at, k.at}) }):
 		return "no lookup cleared the first run", false
 	case first.visible.After(h.leaseEnds[first.fence].Add(recoveryDelay)):
 		return "the effect appeared after the recovery delay", true

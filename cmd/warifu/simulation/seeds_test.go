@@ -2,12 +2,14 @@ package simulation
 
 import "testing"
 
+// fixedSeeds are the simulation's seeds outside a soak run.
 var fixedSeeds = []uint64{430, 434, 448}
 
 // recoverySeed selects workers that recover events in doubt.
 const recoverySeed = 2
 
-// A change to the plan changes what each seed selects.
+// A change to the plan changes what each seed selects. Together the seeds must still have every kind of
+// fault, all four ways for an event to reach its handler, both stores, and both HTTP and HTTPS.
 func TestFixedSeedsCoverEveryFault(t *testing.T) {
 	kinds, entries, embedded, https := map[*faultKind]bool{}, map[entry]bool{}, map[bool]bool{}, map[bool]bool{}
 	for _, seed := range fixedSeeds {

@@ -23,47 +23,49 @@ import (
 	"github.com/warifu/warifu/storage/storetime"
 )
 
+// This file runs real servers in the simulation, on stores that inject faults and report to the ledger.
+
 // serverMemory keeps the embedded store's files small, since each crash copies them.
 const serverMemory = 16 << 20
 
 // runServer is `warifu serve`.
 func runServer(p *process) (err error) {
-	w := p.world
+	sim := p.sim
 	p.storeDown.awaitClear(p.serving) // instead of a slow crash loop
 	sys := &system.System{
-		Now: p.now, Disk: fillableDisk{p.trappedDisk(), &w.storeFull}, Stderr: logWriter{p},
+		Now: p.now, Disk: fillableDisk{p.trappedDisk(), &sim.storeFull}, Stderr: logWriter{p},
 		Environ: []string{
-			"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_PAGE_TOKEN_KEY_FILE=" + w.pageTokenKeyFile(),
+			"WARIFU_DATA=/data", "WARIFU_JOURNAL=" + p.dir, "WARIFU_PAGE_TOKEN_KEY_FILE=" + sim.pageTokenKeyFile(),
 			"WARIFU_LOG_LEVEL=warn", "WARIFU_LOG_FORMAT=text",
 		},
 	}
 	cmd := &cobra.Command{}
 	config.BindFlags(cmd, config.ServeDefault)
 	cfg, err := config.Load(sys, cmd.Flags(), config.ServeDefault)
-	w.check(err)
+	sim.check(err)
 	cfg.MemoryLimit, cfg.MetricsListen = serverMemory, ""
 
 	store := new(stores.Store)
-	if w.sharedStore != nil {
-		*store = *w.sharedStore
+	if sim.sharedStore != nil {
+		*store = *sim.sharedStore
 	} else {
 		if store, err = stores.Open(p.life, sys, cfg, sys.Logger(cfg.LogFormat, slog.LevelWarn)); err != nil {
 			if errors.Is(err, storage.ErrDamaged) && !p.exited() { // a crash loop would only fill the memory with disks
-				w.check(err)
-				w.stop()
+				sim.check(err)
+				sim.stop()
 			}
 			return err
 		}
 		defer func() { err = errors.Join(err, store.Close()) }()
 	}
 	p.storeTime = store.Time
-	w.operator.bootstrap(p.life, store.Registry)
+	sim.operator.bootstrap(p.life, store.Registry)
 	store.Store = storagetest.NewFaulty(tracedStore{store.Store, p}, p.storeFault)
 	store.Registry = faultyRegistry{store.Registry, p}
 
 	var public net.Listener = p.listener
-	if w.network.tls != nil {
-		public = tls.NewListener(public, w.network.tls)
+	if sim.network.tls != nil {
+		public = tls.NewListener(public, sim.network.tls)
 	}
 	return daemon.Serve(p.serving, sys, cfg, public, store)
 }
@@ -89,16 +91,16 @@ func (trustedClock) ConfirmTime(context.Context) error                     { ret
 func (trustedClock) RepairTime(context.Context) error                      { return nil }
 
 func (p *process) storeFault(ctx context.Context, call storagetest.Call) storagetest.Fault {
-	w, slow := p.world, p.storeSlow.active()
-	if slow && w.network.chance(0.5) {
-		sleep(ctx, w.network.between(100*time.Millisecond, 10*time.Second))
+	sim, slow := p.sim, p.storeSlow.active()
+	if slow && sim.network.chance(0.5) {
+		sleep(ctx, sim.network.between(100*time.Millisecond, 10*time.Second))
 	}
 	switch {
 	case !p.awake(), p.storeDown.active(), ctx.Err() != nil:
 		return storagetest.Fault{Before: storage.ErrUnavailable}
-	case w.sharedStore != nil && w.storeFull.active() && call.Method == storagetest.InsertOrGet:
+	case sim.sharedStore != nil && sim.storeFull.active() && call.Method == storagetest.InsertOrGet:
 		return storagetest.Fault{Before: storage.ErrFull}
-	case slow && w.network.chance(0.3): // the call times out after its commit
+	case slow && sim.network.chance(0.3): // the call times out after its commit
 		return storagetest.Fault{Then: func() { sleep(ctx, 10*time.Second) }, After: storage.ErrUnknown}
 	}
 	return storagetest.Fault{}
@@ -161,7 +163,7 @@ func (s tracedStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage
 func (s tracedStore) trace(found []storage.Found, err error) ([]storage.Found, error) {
 	for i := range found {
 		if f := &found[i]; f.Err == nil && f.Record.State != claim.Absent && !s.p.exited() {
-			s.p.world.ledger.stored(&f.Record)
+			s.p.sim.ledger.stored(&f.Record)
 		}
 	}
 	return found, err

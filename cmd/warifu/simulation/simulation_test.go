@@ -16,6 +16,9 @@ const (
 	violationsShown = 3 // of each rule
 )
 
+// Each seed runs real servers and SDK clients on virtual time, through two hours of overlapping faults. The
+// judge then fails the test for any repeated, lost or stalled event that the guarantees do not allow. The
+// fixed seeds must also exercise each feature that the test lists.
 func TestSimulation(t *testing.T) {
 	tuneRuntime(t)
 	switch {
@@ -28,7 +31,7 @@ func TestSimulation(t *testing.T) {
 			runFixedSeeds(t)
 		}
 		got := runSeed(t, recoverySeed) // nil if -run excludes it
-		for _, a := range []answer{effectFound, effectMissing, lookupFailed} {
+		for _, a := range []lookupResult{effectFound, effectMissing, lookupFailed} {
 			if got != nil && got["lookup: "+string(a)] == 0 {
 				t.Errorf("choose another recovery seed: no lookup %s", a)
 			}
@@ -80,19 +83,19 @@ func runSeed(t *testing.T, seed uint64) counts {
 	var v verdict
 	t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, newPlan(seed))
-			defer w.close()
-			w.run()
-			v = w.ledger.judge()
+			sim := newSimulation(t, newPlan(seed))
+			defer sim.close()
+			sim.run()
+			v = sim.ledger.judge()
 			t.Log(v.counts.people())
 			shown := map[rule]int{}
-			for _, bad := range v.violations {
-				if shown[bad.rule]++; shown[bad.rule] <= violationsShown {
-					t.Errorf("%s: %s\n%s", bad.rule, bad.text, w.ledger.timeline(bad.event))
+			for _, found := range v.violations {
+				if shown[found.rule]++; shown[found.rule] <= violationsShown {
+					t.Errorf("%s: %s\n%s", found.rule, found.text, sim.ledger.timeline(found.event))
 				}
 			}
 			if t.Failed() {
-				t.Logf("%d violations; replay with %s=%d\n%s", len(v.violations), testseed.Variable, seed, w.plan)
+				t.Logf("%d violations; replay with %s=%d\n%s", len(v.violations), testseed.Variable, seed, sim.plan)
 			}
 		})
 	})

@@ -8,6 +8,8 @@ import (
 	"time"
 )
 
+// This file prints the timeline of an event that violated a rule, for the failure message.
+
 const (
 	// A timeline shows logs and faults this close to a handler run of its event.
 	logContext    = 45 * time.Second
@@ -17,7 +19,7 @@ const (
 
 var numbers = regexp.MustCompile(`\d+`)
 
-// line belongs to one event, to one host, or to the whole world.
+// line belongs to one event, to one host, or to the whole simulation.
 type line struct {
 	at    time.Duration
 	event *event
@@ -43,10 +45,10 @@ type logWriter struct{ p *process }
 
 func (w logWriter) Write(b []byte) (int, error) {
 	if _, text, _ := strings.Cut(strings.TrimSpace(string(b)), " "); !w.p.exited() { // without the time
-		w.p.world.ledger.noteHost(w.p.host, "  log of %s: %.200s", w.p.id, text)
+		w.p.sim.ledger.noteHost(w.p.host, "  log of %s: %.200s", w.p.id, text)
 		if _, rest, ok := strings.Cut(text, " event_id="); ok && w.p.service != nil {
 			id, _, _ := strings.Cut(rest, " ")
-			w.p.world.ledger.withKey(recordKey{w.p.service.name, id}, func(h *history) { h.logged = true })
+			w.p.sim.ledger.withKey(recordKey{w.p.service.name, id}, func(h *history) { h.logged = true })
 		}
 	}
 	return len(b), nil

@@ -13,6 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// This file simulates the application: worker processes with a real SDK client, and their handler.
+
 var (
 	errHandler  = errors.New("the handler failed")
 	errDatabase = errors.New("the database is down")
@@ -20,13 +22,13 @@ var (
 
 // runWorker is an application process with one Warifu client.
 func runWorker(p *process) (err error) {
-	w, s := p.world, p.service
+	sim, s := p.sim, p.service
 	log := slog.New(slog.NewTextHandler(logWriter{p}, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	p.deployment = *p.deployed.Load()
-	w.ledger.workerStarted(p)
+	sim.ledger.workerStarted(p)
 	opts := []warifu.Option{
-		warifu.WithAPIKey(w.operator.workerKey.Load().secret), warifu.WithLogger(log), warifu.WithWorker(p.id),
-		warifu.WithReconciled(func(r warifu.Reconciled) { w.ledger.reconciled(p, &r) }), warifu.WithObserve(p.observes),
+		warifu.WithAPIKey(sim.operator.workerKey.Load().secret), warifu.WithLogger(log), warifu.WithWorker(p.id),
+		warifu.WithReconciled(func(r warifu.Reconciled) { sim.ledger.reconciled(p, &r) }), warifu.WithObserve(p.observes),
 	}
 	if s.fileJournal {
 		opts = append(opts, warifu.WithJournal(p.dir, 0))
@@ -34,7 +36,7 @@ func runWorker(p *process) (err error) {
 	if s.openAtStart {
 		opts = append(opts, warifu.WithFailurePolicy(warifu.FailOpen))
 	}
-	client, err := warifu.New(w.network.warifuURL(p), opts...)
+	client, err := warifu.New(sim.network.warifuURL(p), opts...)
 	if err != nil {
 		return err
 	}
@@ -46,12 +48,12 @@ func runWorker(p *process) (err error) {
 
 func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	cfg := consumer.Config{
-		Name: p.consumer, Broker: adapter{p.world.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
+		Name: p.consumer, Broker: adapter{p.sim.brokers[p.service], p}, ID: consumer.MessageID(), Logger: log,
 		HandlerTimeout: p.service.handlerTimeout,
 		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
-			e := p.world.ledger.event(strings.TrimSpace(string(m.Body)))
+			e := p.sim.ledger.event(strings.TrimSpace(string(m.Body)))
 			acted, err := p.handle(ctx, e, g.Fence, g.AttemptID)
-			if errors.Is(err, errDatabase) && p.service.saysUnavailable {
+			if errors.Is(err, errDatabase) && p.service.marksUnavailable {
 				err = consumer.Unavailable(err)
 			} else if !acted {
 				err = warifu.Retryable(err)
@@ -68,7 +70,7 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	if p.service.eventTimes {
 		cfg.Time = func(m *consumer.Message) (time.Time, error) { return time.Parse(time.RFC3339Nano, m.Header("time")) }
 	}
-	if p.wrongID = p.world.wrongID.active() && p.service == p.world.plan.queue() && !p.service.brokerIDs; p.wrongID {
+	if p.wrongID = p.sim.wrongID.active() && p.service == p.sim.plan.queueService() && !p.service.brokerIDs; p.wrongID {
 		cfg.ID = consumer.Header("missing")
 	}
 	c, err := consumer.New(cfg)
@@ -80,7 +82,7 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 	defer p.drain()
 	replays.Go(func() {
 		for !p.wrongID && sleep(p.serving, time.Minute) {
-			if p.world.brokers[p.service].hasReplayable() {
+			if p.sim.brokers[p.service].hasReplayable() {
 				_, _ = c.Replay(p.serving, consumer.ReplayOptions{}) // what fails waits for the next round
 			}
 		}
@@ -94,7 +96,7 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	if p.exited() {
 		return false, context.Canceled
 	}
-	ledger := p.world.ledger
+	ledger := p.sim.ledger
 	r, earlier := ledger.begin(e, p, fence, attempt)
 	result := interrupted
 	defer func() { ledger.end(r, result) }()
@@ -114,7 +116,7 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	if !sleep(ctx, e.work/2) || !p.awake() {
 		return false, context.Canceled
 	}
-	if p.service.entry == viaQueue && p.world.databaseDown.active() {
+	if p.service.entry == viaQueue && p.sim.databaseDown.active() {
 		result = failed
 		return false, errDatabase
 	}
