@@ -107,9 +107,9 @@ func TestOptionsSelectExperimentsAndRejectInvalidValues(t *testing.T) {
 		t.Errorf("options = %+v, %v; want 500 records and 1 pair", o, err)
 	}
 	_, err = parseOptions([]string{"-only", "sweep,,P99", "-pairs", "0", "-seconds", "61", "-retained", "1", "-completed", "0", "-sized", "0", "-pause", "-1s", "-records", "9"}, &bytes.Buffer{})
-	for _, fault := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records"} {
-		if err == nil || !strings.Contains(err.Error(), fault) {
-			t.Errorf("error lacks %s: %v", fault, err)
+	for _, wantInError := range []string{`unknown experiment "P99"`, `unknown experiment ""`, "-pairs", "-seconds", "-retained", "-completed", "-sized", "-pause", "-records"} {
+		if err == nil || !strings.Contains(err.Error(), wantInError) {
+			t.Errorf("error lacks %s: %v", wantInError, err)
 		}
 	}
 }

@@ -132,7 +132,7 @@ func oneStageReport() *report.Report {
 	return r
 }
 
-// A point records how many SDK clients made its load, if all of its streams agree. It also
+// A point records how many SDK clients made its load, if its stage has only one load stream. It also
 // records whether each client was busy enough to use a streaming RPC.
 func TestPointRecordsClientCountAndUseOfStreaming(t *testing.T) {
 	t.Parallel()

@@ -54,7 +54,7 @@ func TestContradictedKneeIsACaveat(t *testing.T) {
 }
 
 // A stage that kept up raises the knee's lower bound. Of the stages that did not, the
-// slowest one above that bound becomes a caveat.
+// one with the lowest rate above that bound becomes a caveat.
 func TestLaterStagesRefineAnUnreachedKnee(t *testing.T) {
 	t.Parallel()
 	r := oneStageReport()

@@ -16,7 +16,7 @@ func histogramOf(d time.Duration) (h latency.Histogram) {
 	return h
 }
 
-// Headroom tells whether the load generator may have limited a result. In the sample, a
+// Headroom shows whether the load generator may have limited a result. In the sample, a
 // stage lasts 10 s, the generator has 4 of the machine's 8 cores, and GeneratorCPU is in
 // seconds. IdleRate is the most arrivals per second that one core can generate, and Late
 // is how long after their due time arrivals started.

@@ -18,6 +18,9 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
+// testdata/traffic is a client that handles events continuously, and prints a line for each outcome.
+// The load balancer and upgrade tests run it with the Go and the TypeScript SDK.
+
 // currentSDKs are the keys of trafficCommands for this checkout.
 var currentSDKs = []string{"Go", "TypeScript"}
 

@@ -6,7 +6,7 @@
 //   - pause_test.go: a worker that sleeps through its lease;
 //   - kill_test.go: kill -9 of the server, again and again, on one disk;
 //   - simultaneous_test.go, lostreply_test.go: concurrent or retried claims get one grant;
-//   - linear_test.go, clone_test.go: linearizability of whole histories;
+//   - linearizability_test.go, power_cut_test.go: linearizability of whole histories;
 //   - nemesis_*test.go: random schedules of failovers, pauses, locks and registry changes;
 //   - upgrade_*test.go: upgrade from the previous release, and rollback
 //     (`make upgrade-check`).

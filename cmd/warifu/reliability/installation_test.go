@@ -31,7 +31,7 @@ type installation struct {
 
 func newInstallation(t *testing.T, store string, servers int) *installation {
 	t.Helper()
-	s := &installation{terminal: newTerminal(t, currentProgram), store: store}
+	inst := &installation{terminal: newTerminal(t, currentProgram), store: store}
 	for range servers {
 		h := &host{t: t, dir: t.TempDir()}
 		storeSetting := "data: " + h.dataDir()
@@ -42,28 +42,28 @@ func newInstallation(t *testing.T, store string, servers int) *installation {
 		if err := os.WriteFile(h.configPath(), []byte(config), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s.hosts = append(s.hosts, h)
+		inst.hosts = append(inst.hosts, h)
 	}
-	return s
+	return inst
 }
 
 func (h *host) dataDir() string { return filepath.Join(h.dir, "data") }
 
 // bootstrapAndStart creates the admin key and starts the servers. Commands then use the first server.
-func (s *installation) bootstrapAndStart() []*process {
-	s.t.Helper()
-	storeFlags := []string{"--data", s.hosts[0].dataDir()}
-	if s.store != "" {
-		storeFlags = []string{"--store", s.store}
+func (inst *installation) bootstrapAndStart() []*process {
+	inst.t.Helper()
+	storeFlags := []string{"--data", inst.hosts[0].dataDir()}
+	if inst.store != "" {
+		storeFlags = []string{"--store", inst.store}
 	}
 	var first struct{ Key string }
-	s.runJSON(&first, append([]string{"keys", "bootstrap"}, storeFlags...)...)
-	s.adminKey = first.Key
+	inst.runJSON(&first, append([]string{"keys", "bootstrap"}, storeFlags...)...)
+	inst.adminKey = first.Key
 	var all []*process
-	for _, h := range s.hosts {
+	for _, h := range inst.hosts {
 		all = append(all, h.start())
 	}
-	s.runWithInput(first.Key+"\n", "context", "add", "ops", "--url", all[0].url, "--api-key-stdin")
+	inst.runWithInput(first.Key+"\n", "context", "add", "ops", "--url", all[0].url, "--api-key-stdin")
 	return all
 }
 
@@ -75,8 +75,8 @@ type tenantClient struct {
 }
 
 // RoundTrip sends the request with the current key.
-func (m *currentKeyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	return bearerTransport{*m.key.Load(), m.next}.RoundTrip(r)
+func (c *currentKeyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	return bearerTransport{*c.key.Load(), c.next}.RoundTrip(r)
 }
 
 type currentKeyTransport struct {
@@ -98,11 +98,11 @@ func newKeyRef(text string) *atomic.Pointer[string] {
 }
 
 // claimNew claims a new event, and returns an error unless it is granted.
-func (m *tenantClient) claimNew(consumer string) (op, error) {
+func (client *tenantClient) claimNew(consumer string) (op, error) {
 	o := op{kind: claimCall, consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()}
-	ctx, cancel := context.WithTimeout(m.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(client.t.Context(), waitTimeout)
 	defer cancel()
-	res, err := m.Claim(ctx, &warifuv1.ClaimRequest{
+	res, err := client.Claim(ctx, &warifuv1.ClaimRequest{
 		Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt, Lease: durationpb.New(leaseLength),
 	})
 	if err == nil && res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
@@ -113,11 +113,11 @@ func (m *tenantClient) claimNew(consumer string) (op, error) {
 }
 
 // complete completes a granted attempt.
-func (m *tenantClient) complete(o op) error {
+func (client *tenantClient) complete(o op) error {
 	o.body = "done"
-	ctx, cancel := context.WithTimeout(m.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(client.t.Context(), waitTimeout)
 	defer cancel()
-	res, err := m.Complete(ctx, o.complete())
+	res, err := client.Complete(ctx, o.complete())
 	if err == nil && !res.GetAccepted() {
 		err = fmt.Errorf("the completion got %v, want it accepted", res.GetStatus())
 	}
@@ -139,13 +139,13 @@ const (
 
 func startLoad(consumer string, clients ...*tenantClient) *backgroundLoad {
 	c := &backgroundLoad{}
-	for _, m := range clients {
+	for _, client := range clients {
 		for range loadWorkersPerClient {
 			c.workers.Go(func() {
 				for !c.stopped.Load() && c.firstErr.Load() == nil {
-					o, err := m.claimNew(consumer)
+					o, err := client.claimNew(consumer)
 					if err == nil {
-						err = m.complete(o)
+						err = client.complete(o)
 					}
 					if err != nil {
 						c.firstErr.CompareAndSwap(nil, &err)

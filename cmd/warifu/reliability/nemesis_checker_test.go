@@ -9,6 +9,10 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// The nemesis test injects random failovers, pauses and locks, and records them in a ledger together
+// with what the clients saw. This file checks that ledger. A run is a grant that a worker acted on. A
+// failover is lossy if the new primary lacks some commits, and a server then sets a restore mark.
+
 // violationClass names a broken guarantee. For a repeated effect, the class is its likely cause. The
 // checker chooses it after it has found the violation, so the class excuses nothing.
 type violationClass string

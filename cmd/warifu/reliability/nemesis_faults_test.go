@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// This file injects the faults of the nemesis test, while workers keep handling events. A failover is
+// lossy if the new primary lacks some commits. A server must then set a restore mark, which refuses
+// earlier events.
+
 const noServer = -1
 
 // nemesis injects scheduled faults into a replicated installation, and records them in the ledger.

@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// The nemesis test revokes API keys during failovers and pauses. This file records whether each server
+// still accepts them, for the checker.
+
 const (
 	probeInterval = 250 * time.Millisecond
 	// stallMin is the silence from which a server counts as paused. A busy machine can stall a

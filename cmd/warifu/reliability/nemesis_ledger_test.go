@@ -8,6 +8,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// The nemesis test injects random failovers, pauses and locks. This file records those faults and what
+// the clients saw, so that the checker can decide afterwards whether a guarantee was broken.
+
 // period is a time span on the test's clock.
 type period struct{ from, until time.Time }
 

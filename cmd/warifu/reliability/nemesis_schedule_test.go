@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// This file draws the random fault schedules of the nemesis test.
+
 // action is one thing that the nemesis does.
 type action string
 

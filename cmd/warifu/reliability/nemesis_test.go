@@ -73,24 +73,24 @@ func nemesisRandom(t *testing.T) *rand.Rand {
 
 func newNemesis(t *testing.T, rng *rand.Rand, rounds int) *nemesis {
 	t.Helper()
-	r := newReplicatedInstallation(t, false, "mark", func(h *host) {
+	inst := newReplicatedInstallation(t, false, "mark", func(h *host) {
 		if rng.IntN(4) == 0 {
 			h.set("filter", `"off"`)
 		}
 	})
-	r.change("consumers", "put", firstName, "--tenant", "acme", "--result-bytes-max", strconv.Itoa(resultLimit))
+	inst.change("consumers", "put", firstName, "--tenant", "acme", "--result-bytes-max", strconv.Itoa(resultLimit))
 	// A server that accepts this key has loaded the consumer too.
-	r.clients = r.clientsWith(r.issueKey("create", "--tenant", "acme", "--scope", "claim,read"))
-	n := &nemesis{replicatedInstallation: r, rng: forkRandom(rng), ledger: newFaultLedger()}
-	for _, server := range r.servers {
-		n.operators = append(n.operators, r.operatorAt(server))
+	inst.clients = inst.clientsWith(inst.issueKey("create", "--tenant", "acme", "--scope", "claim,read"))
+	n := &nemesis{replicatedInstallation: inst, rng: forkRandom(rng), ledger: newFaultLedger()}
+	for _, server := range inst.servers {
+		n.operators = append(n.operators, inst.operatorAt(server))
 	}
-	n.keys = newKeyProber(r, n.ledger, rounds)
-	n.load = newWorkload(r, n.ledger)
+	n.keys = newKeyProber(inst, n.ledger, rounds)
+	n.load = newWorkload(inst, n.ledger)
 	var err error
-	n.sentinel, err = r.clients[0].claimNew(firstName)
+	n.sentinel, err = inst.clients[0].claimNew(firstName)
 	noError(t, err)
-	noError(t, r.clients[0].complete(n.sentinel))
+	noError(t, inst.clients[0].complete(n.sentinel))
 	return n
 }
 

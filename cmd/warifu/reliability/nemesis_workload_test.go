@@ -14,6 +14,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// This file has the workers of the nemesis test. They record every grant and final response in the
+// ledger, for the checker.
+
 const (
 	// firstName is the consumer's name before any rename.
 	firstName = "orders"

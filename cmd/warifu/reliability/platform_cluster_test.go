@@ -14,26 +14,26 @@ import (
 // and another tenant must be unaffected throughout.
 func TestAdminChangesReachEveryServer(t *testing.T) {
 	t.Parallel()
-	s := newInstallation(t, newDatabase(t).url, 2)
-	servers := s.bootstrapAndStart()
-	s.change("tenants", "create", "acme")
-	s.change("tenants", "create", "globex")
-	first := s.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
+	inst := newInstallation(t, newDatabase(t).url, 2)
+	servers := inst.bootstrapAndStart()
+	inst.change("tenants", "create", "acme")
+	inst.change("tenants", "create", "globex")
+	first := inst.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
 	key := newKeyRef(first.Secret)
 	atFirst, atSecond := servers[0].clientWithKey(key), servers[1].clientWithKey(key)
 	poll.Eventually(t, "a new key works", func() bool {
 		_, err := atSecond.claimNew("orders")
 		return err == nil
 	})
-	otherTenant := servers[1].clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "globex", "--scope", "claim").Secret))
+	otherTenant := servers[1].clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", "globex", "--scope", "claim").Secret))
 	poll.Eventually(t, "another tenant's key works", func() bool {
 		_, err := otherTenant.claimNew("orders")
 		return err == nil
 	})
 	otherLoad, load := startLoad("orders", otherTenant), startLoad("orders", atFirst, atSecond)
 	load.awaitProgress(t)
-	checkPolicyChange(t, s, atFirst, atSecond)
-	second := s.issueKey("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
+	checkPolicyChange(t, inst, atFirst, atSecond)
+	second := inst.issueKey("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	probe := servers[1].clientWithKey(newKeyRef(second.Secret))
 	poll.Eventually(t, "the key after a rotation works", func() bool {
 		_, err := probe.claimNew("orders")
@@ -45,8 +45,8 @@ func TestAdminChangesReachEveryServer(t *testing.T) {
 	if err := load.stop(); err != nil {
 		t.Errorf("one of %d calls failed during the key rotation: %v", load.calls.Load(), err)
 	}
-	checkRevocation(t, s, first, servers)
-	checkSuspensionEverywhere(t, s, atFirst, atSecond)
+	checkRevocation(t, inst, first, servers)
+	checkSuspensionEverywhere(t, inst, atFirst, atSecond)
 	otherLoad.awaitProgress(t)
 	if err := otherLoad.stop(); err != nil {
 		t.Errorf("a call of the other tenant failed: %v", err)
@@ -55,14 +55,14 @@ func TestAdminChangesReachEveryServer(t *testing.T) {
 
 // checkPolicyChange declares a consumer and changes its policy. All servers must report each
 // policy with the same version.
-func checkPolicyChange(t *testing.T, s *installation, clients ...*tenantClient) {
+func checkPolicyChange(t *testing.T, inst *installation, clients ...*tenantClient) {
 	t.Helper()
 	for _, lease := range []string{"40s", "20s"} {
-		s.change("consumers", "put", "orders", "--tenant", "acme", "--lease-default", lease)
+		inst.change("consumers", "put", "orders", "--tenant", "acme", "--lease-default", lease)
 		versions := map[string]bool{}
-		for _, m := range clients {
+		for _, client := range clients {
 			poll.Eventually(t, "a default lease of "+lease, func() bool {
-				p, err := m.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
+				p, err := client.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -80,7 +80,7 @@ func checkPolicyChange(t *testing.T, s *installation, clients ...*tenantClient) 
 }
 
 // checkRevocation revokes a key that is in use on all servers.
-func checkRevocation(t *testing.T, s *installation, old createdKey, servers []*process) {
+func checkRevocation(t *testing.T, inst *installation, old createdKey, servers []*process) {
 	t.Helper()
 	var loads []*backgroundLoad
 	for _, p := range servers {
@@ -88,7 +88,7 @@ func checkRevocation(t *testing.T, s *installation, old createdKey, servers []*p
 		c.awaitProgress(t)
 		loads = append(loads, c)
 	}
-	s.change("keys", "revoke", old.Key.ID, "--tenant", "acme")
+	inst.change("keys", "revoke", old.Key.ID, "--tenant", "acme")
 	for _, c := range loads {
 		poll.Eventually(t, "a revoked key stops", func() bool { return c.firstErr.Load() != nil })
 		if err := c.stop(); connect.CodeOf(err) != connect.CodeUnauthenticated {
@@ -104,27 +104,27 @@ func checkRevocation(t *testing.T, s *installation, old createdKey, servers []*p
 
 // checkSuspensionEverywhere suspends a tenant. No server may then grant a claim, but each must
 // accept the completion of an earlier grant.
-func checkSuspensionEverywhere(t *testing.T, s *installation, clients ...*tenantClient) {
+func checkSuspensionEverywhere(t *testing.T, inst *installation, clients ...*tenantClient) {
 	t.Helper()
 	var granted []op
-	for _, m := range clients {
-		o, err := m.claimNew("orders")
+	for _, client := range clients {
+		o, err := client.claimNew("orders")
 		if err != nil {
 			t.Fatal(err)
 		}
 		granted = append(granted, o)
 	}
-	s.change("tenants", "suspend", "acme")
-	for i, m := range clients {
+	inst.change("tenants", "suspend", "acme")
+	for i, atServer := range clients {
 		poll.Eventually(t, "a suspended tenant stops", func() bool {
-			_, err := m.claimNew("orders")
+			_, err := atServer.claimNew("orders")
 			reason := reasonOf(err)
 			if err != nil && reason != warifuv1.Reason_REASON_TENANT_SUSPENDED {
 				t.Fatalf("claim of a suspended tenant: %v, want TENANT_SUSPENDED", err)
 			}
 			return err != nil
 		})
-		if err := m.complete(granted[len(granted)-1-i]); err != nil { // granted by the other server
+		if err := atServer.complete(granted[len(granted)-1-i]); err != nil { // granted by the other server
 			t.Errorf("completion of a grant from before the suspension failed: %v", err)
 		}
 	}

@@ -26,23 +26,23 @@ func TestOperatorSetsUpRotatesAndSuspendsWithTheCLI(t *testing.T) {
 	})
 }
 
-func checkOperatorWorkflow(t *testing.T, s *installation) {
+func checkOperatorWorkflow(t *testing.T, inst *installation) {
 	t.Helper()
-	server := s.bootstrapAndStart()[0]
-	s.change("tenants", "create", "acme")
-	s.change("tenants", "create", "globex")
-	s.change("consumers", "put", "orders.eu", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN", "--redelivery-window", "4h")
-	s.change("consumers", "put", "payments", "--tenant", "globex", "--on-unavailable", "FAIL_CLOSED", "--redelivery-window", "4h")
-	acmeKey := s.issueKey("create", "--tenant", "acme", "--scope", "claim,read", "--consumer-prefix", "orders.")
+	server := inst.bootstrapAndStart()[0]
+	inst.change("tenants", "create", "acme")
+	inst.change("tenants", "create", "globex")
+	inst.change("consumers", "put", "orders.eu", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN", "--redelivery-window", "4h")
+	inst.change("consumers", "put", "payments", "--tenant", "globex", "--on-unavailable", "FAIL_CLOSED", "--redelivery-window", "4h")
+	acmeKey := inst.issueKey("create", "--tenant", "acme", "--scope", "claim,read", "--consumer-prefix", "orders.")
 	acme := server.clientWithKey(newKeyRef(acmeKey.Secret))
-	globex := server.clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "globex", "--scope", "claim,read").Secret))
+	globex := server.clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", "globex", "--scope", "claim,read").Secret))
 
-	for consumer, m := range map[string]*tenantClient{"orders.eu": acme, "payments": globex} {
+	for consumer, client := range map[string]*tenantClient{"orders.eu": acme, "payments": globex} {
 		want := warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
-		if m == globex {
+		if client == globex {
 			want = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 		}
-		p, err := m.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: consumer})
+		p, err := client.GetPolicy(t.Context(), &warifuv1.GetPolicyRequest{Consumer: consumer})
 		if err != nil || !p.GetDeclared() || p.GetPolicy().GetOnUnavailable() != want || p.GetPolicy().GetRedeliveryWindow().AsDuration() != 4*time.Hour {
 			t.Errorf("policy of %s = %v, %v; want it declared with %v and a 4h window", consumer, p, err, want)
 		}
@@ -57,11 +57,11 @@ func checkOperatorWorkflow(t *testing.T, s *installation) {
 	if n := sumMetric(grantsMetric, server); n < loadStepCalls/2 {
 		t.Errorf("metrics show %v grants, want at least %d", n, loadStepCalls/2)
 	}
-	next := s.issueKey("rotate", acmeKey.Key.ID, "--tenant", "acme", "--overlap", "1h")
+	next := inst.issueKey("rotate", acmeKey.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	acmeLoad.awaitProgress(t) // the old key still works during the overlap
 	acme.key.Store(&next.Secret)
 	acmeLoad.awaitProgress(t)
-	s.change("keys", "revoke", acmeKey.Key.ID, "--tenant", "acme")
+	inst.change("keys", "revoke", acmeKey.Key.ID, "--tenant", "acme")
 	old := server.clientWithKey(newKeyRef(acmeKey.Secret))
 	poll.Eventually(t, "the old key is refused", func() bool {
 		_, err := old.claimNew("orders.eu")
@@ -72,17 +72,17 @@ func checkOperatorWorkflow(t *testing.T, s *installation) {
 		t.Errorf("one of %d calls failed during the key rotation: %v", acmeLoad.calls.Load(), err)
 	}
 
-	checkSuspension(t, s, acme)
+	checkSuspension(t, inst, acme)
 	globexLoad.awaitProgress(t)
 	if err := globexLoad.stop(); err != nil {
 		t.Errorf("a call of the other tenant failed: %v", err)
 	}
-	checkAuditLog(t, s, acmeKey.Key.ID, []string{acmeKey.Secret, next.Secret})
+	checkAuditLog(t, inst, acmeKey.Key.ID, []string{acmeKey.Secret, next.Secret})
 }
 
 // checkSuspension suspends the tenant acme. New claims must fail, but earlier grants can still be
 // extended, completed and released.
-func checkSuspension(t *testing.T, s *installation, acme *tenantClient) {
+func checkSuspension(t *testing.T, inst *installation, acme *tenantClient) {
 	t.Helper()
 	var granted []op
 	for range 3 {
@@ -92,7 +92,7 @@ func checkSuspension(t *testing.T, s *installation, acme *tenantClient) {
 		}
 		granted = append(granted, o)
 	}
-	s.change("tenants", "suspend", "acme")
+	inst.change("tenants", "suspend", "acme")
 	poll.Eventually(t, "nothing new is granted", func() bool {
 		_, err := acme.claimNew("orders.eu")
 		return connect.CodeOf(err) == connect.CodePermissionDenied || connect.CodeOf(err) == connect.CodeFailedPrecondition
@@ -116,13 +116,13 @@ func checkSuspension(t *testing.T, s *installation, acme *tenantClient) {
 }
 
 // checkAuditLog requires an entry for each change, newest first, and no key secrets.
-func checkAuditLog(t *testing.T, s *installation, key string, secrets []string) {
+func checkAuditLog(t *testing.T, inst *installation, key string, secrets []string) {
 	t.Helper()
 	var log []struct {
 		Action, Actor, Target, Reason, RequestID string
 		At                                       time.Time
 	}
-	s.runJSON(&log, "audit", "list", "--tenant", "acme")
+	inst.runJSON(&log, "audit", "list", "--tenant", "acme")
 	var actions []string
 	for _, e := range log {
 		actions = append(actions, e.Action)
@@ -137,7 +137,7 @@ func checkAuditLog(t *testing.T, s *installation, key string, secrets []string) 
 	if !slices.Equal(actions, want) {
 		t.Errorf("audit actions of acme = %v, want %v", actions, want)
 	}
-	all := string(s.run("audit", "list", "--limit", "0", "-o", "json"))
+	all := string(inst.run("audit", "list", "--limit", "0", "-o", "json"))
 	for _, want := range []string{`"bootstrap"`, `"globex"`, `"payments"`} {
 		if !strings.Contains(all, want) {
 			t.Errorf("the platform's audit log lacks %s", want)

@@ -159,12 +159,12 @@ func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 
 // claimRetryingOverload resends a claim while it gets OVERLOADED. That is common here, because
 // each call waits for the store and the server then admits few.
-func (m *tenantClient) claimRetryingOverload(t *testing.T, o op) (*warifuv1.ClaimResponse, error) {
+func (client *tenantClient) claimRetryingOverload(t *testing.T, o op) (*warifuv1.ClaimResponse, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
-		res, err := m.Claim(ctx, &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt})
+		res, err := client.Claim(ctx, &warifuv1.ClaimRequest{Consumer: o.consumer, EventId: o.event, AttemptId: o.attempt})
 		if found, wait := errorInfo(err); found.GetReason() != warifuv1.Reason_REASON_OVERLOADED || t.Failed() {
 			return res, err
 		} else if !found.GetNotApplied() || wait <= 0 {
@@ -174,10 +174,10 @@ func (m *tenantClient) claimRetryingOverload(t *testing.T, o op) (*warifuv1.Clai
 }
 
 // wantUnprotected claims a new event of the FAIL_OPEN consumer, and records the run.
-func (m *tenantClient) wantUnprotected(t *testing.T, answered *unprotectedRuns) {
+func (client *tenantClient) wantUnprotected(t *testing.T, answered *unprotectedRuns) {
 	t.Helper()
 	o := op{consumer: failOpenConsumer, event: uuid.NewString(), attempt: uuid.NewString()}
-	res, err := m.claimRetryingOverload(t, o)
+	res, err := client.claimRetryingOverload(t, o)
 	if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED || res.GetGrant() != nil {
 		t.Errorf("FAIL_OPEN claim during the outage = %v, %v; want UNPROTECTED without a grant", res, err)
 		return
@@ -189,7 +189,7 @@ func (m *tenantClient) wantUnprotected(t *testing.T, answered *unprotectedRuns) 
 
 // awaitOpenBreaker requires that the circuit breaker keeps most claims from waiting for a
 // store that is down. The other claims are its probes.
-func (m *tenantClient) awaitOpenBreaker(t *testing.T, server *process, answered *unprotectedRuns) {
+func (client *tenantClient) awaitOpenBreaker(t *testing.T, server *process, answered *unprotectedRuns) {
 	t.Helper()
 	const claims = 21
 	skipped := func() float64 {
@@ -202,25 +202,25 @@ func (m *tenantClient) awaitOpenBreaker(t *testing.T, server *process, answered 
 	poll.Eventually(t, "most claims skip the store", func() bool {
 		before := skipped()
 		for range claims {
-			m.wantUnprotected(t, answered)
+			client.wantUnprotected(t, answered)
 		}
 		return skipped()-before > claims/2
 	})
 }
 
 // awaitProtection waits until the server grants claims again.
-func (m *tenantClient) awaitProtection(t *testing.T) {
+func (client *tenantClient) awaitProtection(t *testing.T) {
 	t.Helper()
 	poll.Eventually(t, "a claim is granted after the outage", func() bool {
-		_, err := m.claimNew(failOpenConsumer)
+		_, err := client.claimNew(failOpenConsumer)
 		return err == nil
 	})
 }
 
 // wantUnavailable requires Unavailable with a retry delay.
-func (m *tenantClient) wantUnavailable(t *testing.T, consumer string) {
+func (client *tenantClient) wantUnavailable(t *testing.T, consumer string) {
 	t.Helper()
-	res, err := m.claimRetryingOverload(t, op{consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()})
+	res, err := client.claimRetryingOverload(t, op{consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()})
 	found, wait := errorInfo(err)
 	if connect.CodeOf(err) != connect.CodeUnavailable || found.GetRetryAfter().AsDuration() <= 0 || wait <= 0 {
 		t.Errorf("%s during the outage: %v, %v, retry in %v; want Unavailable with a retry delay", consumer, res, err, wait)
@@ -229,7 +229,7 @@ func (m *tenantClient) wantUnavailable(t *testing.T, consumer string) {
 
 // fillJournal sends batches, halving their size when runs are refused, until the journal has no
 // space for a single run. The event IDs end in suffix.
-func (m *tenantClient) fillJournal(t *testing.T, answered *unprotectedRuns, suffix string) {
+func (client *tenantClient) fillJournal(t *testing.T, answered *unprotectedRuns, suffix string) {
 	t.Helper()
 	const batchesMax = 100
 	items := 500
@@ -238,7 +238,7 @@ func (m *tenantClient) fillJournal(t *testing.T, answered *unprotectedRuns, suff
 		for range items {
 			batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: failOpenConsumer, EventId: uuid.NewString() + suffix, AttemptId: uuid.NewString()})
 		}
-		res, err := m.BatchClaim(t.Context(), batch)
+		res, err := client.BatchClaim(t.Context(), batch)
 		if err != nil {
 			t.Fatal(err)
 		}

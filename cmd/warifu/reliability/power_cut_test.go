@@ -62,42 +62,42 @@ func TestHistoryIsLinearizableAcrossPowerCutsAndLeaseExpiry(t *testing.T) {
 func (s *serverSlot) attach(m *machine) { s.client, s.crashed = m.client, m.dead.Load }
 
 // expireLeases advances the clock past every lease, and records that for each key of the round.
-func (f *randomClients) expireLeases(clock *storagetest.Clock) {
-	call := f.history.now()
+func (rc *randomClients) expireLeases(clock *storagetest.Clock) {
+	call := rc.history.now()
 	clock.Advance(leaseLength + time.Second)
-	end := f.history.now()
+	end := rc.history.now()
 	for key := range keysPerRound {
-		o := f.opOnKey(leaseExpiry, key)
-		f.history.add(historyEntry{client: clientCount, op: o, call: call, end: max(end, call+1), server: f.slots[0].server})
+		o := rc.opOnKey(leaseExpiry, key)
+		rc.history.add(historyEntry{client: clientCount, op: o, call: call, end: max(end, call+1), server: rc.slots[0].server})
 	}
 }
 
 // requireNoBlockedKey checks that once all leases have expired, no claim gets IN_PROGRESS.
-func (f *randomClients) requireNoBlockedKey(clock *storagetest.Clock) {
-	f.t.Helper()
+func (rc *randomClients) requireNoBlockedKey(clock *storagetest.Clock) {
+	rc.t.Helper()
 	clock.Advance(leaseLength + time.Second)
-	for key, events := range f.history.byKey() {
+	for key, events := range rc.history.byKey() {
 		o := events[0].op
-		r, err := send(f.t.Context(), f.slots[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.NewString()})
+		r, err := send(rc.t.Context(), rc.slots[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.NewString()})
 		want := []string{"GRANTED", "DUPLICATE", map[string]string{regrantConsumer: "GRANTED", holdConsumer: "IN_DOUBT"}[o.consumer]}
 		if err != nil || !slices.Contains(want, r.verdict) {
-			f.t.Errorf("%s: claim after all faults = %+v, %v; want one of %v\n%s", key, r, err, want, formatHistory(events))
+			rc.t.Errorf("%s: claim after all faults = %+v, %v; want one of %v\n%s", key, r, err, want, formatHistory(events))
 		}
 	}
 }
 
 // cutPower discards the machine's later replies, and boots a new one from what its disk kept.
-func (f *randomClients) cutPower(m *machine, clock *storagetest.Clock) *machine {
+func (rc *randomClients) cutPower(m *machine, clock *storagetest.Clock) *machine {
 	m.dead.Store(true)
 	disk := m.disk.CrashClone(vfs.CrashCloneCfg{
-		UnsyncedDataPercent: []int{0, 0, 30, 70, 100}[f.rng.IntN(5)], RNG: rand.New(rand.NewPCG(f.rng.Uint64(), 1)),
+		UnsyncedDataPercent: []int{0, 0, 30, 70, 100}[rc.rng.IntN(5)], RNG: rand.New(rand.NewPCG(rc.rng.Uint64(), 1)),
 	})
-	slot := f.slots[0]
+	slot := rc.slots[0]
 	slot.Lock()
 	defer slot.Unlock()
 	m.halt()
-	f.history.serverDied(slot.server)
-	next := bootMachine(f.t, disk, clock)
+	rc.history.serverDied(slot.server)
+	next := bootMachine(rc.t, disk, clock)
 	slot.server++
 	slot.attach(next)
 	return next

@@ -57,14 +57,14 @@ func newRandomClients(t *testing.T) *randomClients {
 }
 
 // acquireSlot read-locks a random slot, preferring one that is not being replaced.
-func (f *randomClients) acquireSlot(rng *rand.Rand) *serverSlot {
-	order := rng.Perm(len(f.slots))
+func (rc *randomClients) acquireSlot(rng *rand.Rand) *serverSlot {
+	order := rng.Perm(len(rc.slots))
 	for _, i := range order {
-		if f.slots[i].TryRLock() {
-			return f.slots[i]
+		if rc.slots[i].TryRLock() {
+			return rc.slots[i]
 		}
 	}
-	s := f.slots[order[0]]
+	s := rc.slots[order[0]]
 	s.RLock()
 	return s
 }
@@ -77,12 +77,12 @@ const (
 
 // runUntilSeen runs extra rounds until the history has each kind of response, because a
 // fixed number of rounds can miss one by chance.
-func (f *randomClients) runUntilSeen(responses []string, injectFault func()) {
+func (rc *randomClients) runUntilSeen(responses []string, injectFault func()) {
 	for range extraRoundsMax {
-		if len(f.history.missing(responses)) == 0 || f.t.Failed() {
+		if len(rc.history.missing(responses)) == 0 || rc.t.Failed() {
 			return
 		}
-		f.runRound(extraRoundSends, injectFault)
+		rc.runRound(extraRoundSends, injectFault)
 	}
 }
 
@@ -90,24 +90,24 @@ func noFault() {}
 
 // runRound makes the given number of calls on new keys. At a random point it calls
 // injectFault, while the clients continue.
-func (f *randomClients) runRound(sends int64, injectFault func()) {
-	f.round++
-	f.mu.grants, f.mu.unanswered = map[string][]op{}, nil
-	f.sends.Store(sends)
-	faultAt := f.rng.Int64N(sends)
+func (rc *randomClients) runRound(sends int64, injectFault func()) {
+	rc.round++
+	rc.mu.grants, rc.mu.unanswered = map[string][]op{}, nil
+	rc.sends.Store(sends)
+	faultAt := rc.rng.Int64N(sends)
 	due := make(chan struct{})
 	signalDue := sync.OnceFunc(func() { close(due) })
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	for number := range clientCount {
-		rng := forkRandom(f.rng)
+		rng := forkRandom(rc.rng)
 		clients.Go(func() {
 			defer signalDue() // a test failure can end the round early
-			for left := f.sends.Add(-1); left > 0 && !f.t.Failed(); left = f.sends.Add(-1) {
+			for left := rc.sends.Add(-1); left > 0 && !rc.t.Failed(); left = rc.sends.Add(-1) {
 				if left <= faultAt {
 					signalDue()
 				}
-				f.makeCall(number, rng)
+				rc.makeCall(number, rng)
 			}
 		})
 	}
@@ -116,17 +116,17 @@ func (f *randomClients) runRound(sends int64, injectFault func()) {
 }
 
 // makeCall sends one random call and records it.
-func (f *randomClients) makeCall(number int, rng *rand.Rand) {
-	ops := f.randomOps(rng)
-	s := f.acquireSlot(rng)
+func (rc *randomClients) makeCall(number int, rng *rand.Rand) {
+	ops := rc.randomOps(rng)
+	s := rc.acquireSlot(rng)
 	client, server, crashed := s.client, s.server, s.crashed
 	s.RUnlock()
-	ctx, cancel := context.WithTimeout(f.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(rc.t.Context(), waitTimeout)
 	defer cancel()
 	if rng.Float64() < abandonShare {
 		go cancel()
 	}
-	call := f.history.now()
+	call := rc.history.now()
 	replies := make([]reply, 1)
 	var err error
 	if len(ops) == 1 {
@@ -135,9 +135,9 @@ func (f *randomClients) makeCall(number int, rng *rand.Rand) {
 		replies, err = sendBatch(ctx, client, ops)
 	}
 	lost := crashed != nil && crashed()
-	end := f.history.now()
+	end := rc.history.now()
 	if err != nil && !lost {
-		f.t.Error(err)
+		rc.t.Error(err)
 		return
 	}
 	for i, o := range ops {
@@ -148,12 +148,12 @@ func (f *randomClients) makeCall(number int, rng *rand.Rand) {
 		if e.reply.verdict != unknown {
 			e.end = end
 		}
-		f.history.add(e)
-		f.shareResponse(e)
+		rc.history.add(e)
+		rc.shareResponse(e)
 	}
 }
 
-func (f *randomClients) randomOps(rng *rand.Rand) []op {
+func (rc *randomClients) randomOps(rng *rand.Rand) []op {
 	kinds := []opKind{claimCall, claimCall, claimCall, recordCall, completeCall, completeCall, extendCall, releaseCall, releaseCall, lookupCall}
 	k := kinds[rng.IntN(len(kinds))]
 	n := 1
@@ -162,25 +162,25 @@ func (f *randomClients) randomOps(rng *rand.Rand) []op {
 	}
 	var ops []op
 	for _, key := range rng.Perm(keysPerRound)[:n] {
-		ops = append(ops, f.randomOp(rng, k, key))
+		ops = append(ops, rc.randomOp(rng, k, key))
 	}
 	return ops
 }
 
 // randomOp returns an operation on a key. It uses a new attempt, an earlier one, any
 // client's grant, or a grant that was never made.
-func (f *randomClients) randomOp(rng *rand.Rand, k opKind, key int) op {
-	o := f.opOnKey(k, key)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	grants := f.mu.grants[o.consumer+o.event]
+func (rc *randomClients) randomOp(rng *rand.Rand, k opKind, key int) op {
+	o := rc.opOnKey(k, key)
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	grants := rc.mu.grants[o.consumer+o.event]
 	switch k {
 	case claimCall, recordCall:
 		o.attempt = uuid.NewString()
 		if len(grants) > 0 && rng.IntN(2) == 0 {
 			o.attempt = grants[rng.IntN(len(grants))].attempt
-		} else if len(f.mu.unanswered) > 0 && rng.IntN(2) == 0 {
-			old := f.mu.unanswered[rng.IntN(len(f.mu.unanswered))]
+		} else if len(rc.mu.unanswered) > 0 && rng.IntN(2) == 0 {
+			old := rc.mu.unanswered[rng.IntN(len(rc.mu.unanswered))]
 			o.consumer, o.event, o.attempt = old.consumer, old.event, old.attempt
 		}
 	case completeCall, extendCall, releaseCall:
@@ -201,20 +201,20 @@ func (f *randomClients) randomOp(rng *rand.Rand, k opKind, key int) op {
 }
 
 // opOnKey returns an operation on one of the round's keys, without an attempt.
-func (f *randomClients) opOnKey(k opKind, key int) op {
-	return op{kind: k, consumer: []string{regrantConsumer, holdConsumer}[key%2], event: fmt.Sprintf("%d-%d", f.round, key)}
+func (rc *randomClients) opOnKey(k opKind, key int) op {
+	return op{kind: k, consumer: []string{regrantConsumer, holdConsumer}[key%2], event: fmt.Sprintf("%d-%d", rc.round, key)}
 }
 
 // shareResponse makes a grant or an unanswered claim available to all clients.
-func (f *randomClients) shareResponse(e historyEntry) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (rc *randomClients) shareResponse(e historyEntry) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
 	switch {
 	case e.reply.verdict == unknown && e.op.kind == claimCall:
-		f.mu.unanswered = append(f.mu.unanswered, e.op) // to be resent
+		rc.mu.unanswered = append(rc.mu.unanswered, e.op) // to be resent
 	case e.grantedFence() != 0:
 		o := e.op
 		o.fence = e.reply.fence
-		f.mu.grants[o.consumer+o.event] = append(f.mu.grants[o.consumer+o.event], o)
+		rc.mu.grants[o.consumer+o.event] = append(rc.mu.grants[o.consumer+o.event], o)
 	}
 }

@@ -36,8 +36,8 @@ func TestConcurrentClaimsGetExactlyOneGrant(t *testing.T) {
 			for _, n := range attemptCounts {
 				for _, consumer := range []string{regrantConsumer, holdConsumer} {
 					for round := range quickOrSoak(1, 16) {
-						s := &claimRace{t: t, client: client, key: op{consumer: consumer, event: fmt.Sprintf("%s %d %d", name, n, round)}}
-						s.run(n, claim)
+						race := &claimRace{t: t, client: client, key: op{consumer: consumer, event: fmt.Sprintf("%s %d %d", name, n, round)}}
+						race.run(n, claim)
 					}
 				}
 			}
@@ -55,14 +55,14 @@ type claimRace struct {
 	key    op
 }
 
-func (s *claimRace) run(n int, claim claimer) {
-	s.t.Helper()
+func (race *claimRace) run(n int, claim claimer) {
+	race.t.Helper()
 	ops := make([]op, n)
 	for i := range ops {
-		ops[i] = s.key
+		ops[i] = race.key
 		ops[i].attempt, ops[i].body = uuid.NewString(), fmt.Sprint("result of ", i)
 	}
-	replies := claim(s.t, ops)
+	replies := claim(race.t, ops)
 	winner, counts := -1, map[string]int{}
 	for i, r := range replies {
 		counts[r.verdict]++
@@ -71,46 +71,46 @@ func (s *claimRace) run(n int, claim claimer) {
 		}
 	}
 	if winner < 0 {
-		s.t.Fatalf("%d claims of one key got %v, want one GRANTED", n, counts)
+		race.t.Fatalf("%d claims of one key got %v, want one GRANTED", n, counts)
 	}
 	loser := "IN_PROGRESS"
 	if replies[winner].recorded {
 		loser = "DUPLICATE"
 	}
 	if counts["GRANTED"] != 1 || counts[loser] != n-1 {
-		s.t.Fatalf("%d claims of one key got %v, want one GRANTED and the rest %s", n, counts, loser)
+		race.t.Fatalf("%d claims of one key got %v, want one GRANTED and the rest %s", n, counts, loser)
 	}
-	s.checkReplays(ops, replies, winner)
+	race.checkReplays(ops, replies, winner)
 }
 
 // checkReplays completes the winner's attempt. Every attempt must then get its result.
-func (s *claimRace) checkReplays(ops []op, replies []reply, winner int) {
-	s.t.Helper()
+func (race *claimRace) checkReplays(ops []op, replies []reply, winner int) {
+	race.t.Helper()
 	won := ops[winner]
 	for i, r := range replies {
 		if r.verdict == "DUPLICATE" && (r.body != won.body || r.own) {
-			s.t.Errorf("claim %d was replayed %q, want the winner's %q, not marked as its own", i, r.body, won.body)
+			race.t.Errorf("claim %d was replayed %q, want the winner's %q, not marked as its own", i, r.body, won.body)
 		}
 	}
 	if !replies[winner].recorded {
 		won.kind, won.fence = completeCall, replies[winner].fence
-		if r := s.send(won); r.verdict != "OK" {
-			s.t.Fatalf("the winner's completion = %+v, want OK", r)
+		if r := race.send(won); r.verdict != "OK" {
+			race.t.Fatalf("the winner's completion = %+v, want OK", r)
 		}
 	}
 	for i, o := range ops {
 		o.kind = claimCall
-		if r := s.send(o); r.verdict != "DUPLICATE" || r.body != won.body || r.own != (i == winner) {
-			s.t.Fatalf("claim %d after the completion = %+v, want DUPLICATE with the winner's result", i, r)
+		if r := race.send(o); r.verdict != "DUPLICATE" || r.body != won.body || r.own != (i == winner) {
+			race.t.Fatalf("claim %d after the completion = %+v, want DUPLICATE with the winner's result", i, r)
 		}
 	}
 }
 
-func (s *claimRace) send(o op) reply {
-	s.t.Helper()
-	r, err := resendShed(s.t.Context(), func() (reply, error) { return send(s.t.Context(), s.client, o) })
+func (race *claimRace) send(o op) reply {
+	race.t.Helper()
+	r, err := resendShed(race.t.Context(), func() (reply, error) { return send(race.t.Context(), race.client, o) })
 	if err != nil {
-		s.t.Fatal(err)
+		race.t.Fatal(err)
 	}
 	return r
 }

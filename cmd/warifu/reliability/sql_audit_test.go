@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
+// After a fault test, these helpers compare what the clients saw with what the database stored.
+
 // shopID is the ID of the tenant "shop", which every host declares.
 const shopID claim.TenantID = 1
 
@@ -77,76 +79,76 @@ var takeoverNames = map[claim.Takeover]string{
 
 // requireGuarantees checks what the workers saw of each event, and compares it with the
 // database. It also fails if the run lacked one of the interesting outcomes.
-func (s *workerPool) requireGuarantees(c *cluster) {
-	s.t.Helper()
+func (pool *workerPool) requireGuarantees(c *cluster) {
+	pool.t.Helper()
 	var keys []claim.Key
 	var events []eventKey
-	for e := range s.mu.logs {
+	for e := range pool.mu.logs {
 		keys, events = append(keys, claim.Key{Tenant: shopID, Consumer: e.consumer, EventID: e.event}), append(events, e)
 	}
 	counts := map[string]int{}
 	for i, got := range c.readRecords(keys) {
-		e, f := events[i], s.mu.logs[events[i]]
+		e, f := events[i], pool.mu.logs[events[i]]
 		if err := f.violations(e); err != nil {
-			s.t.Errorf("%v: %v", e, err)
+			pool.t.Errorf("%v: %v", e, err)
 		}
 		f.countOutcomes(counts)
-		f.mustBeStored(s.t, e, &got)
+		f.mustBeStored(pool.t, e, &got)
 	}
-	s.t.Logf("%d events: %v", len(events), counts)
+	pool.t.Logf("%d events: %v", len(events), counts)
 	for _, what := range []string{"taken over", "in doubt", "completed without a retry", "completed after a retry"} {
 		if counts[what] == 0 {
-			s.t.Errorf("no event was %s, want at least one: %v", what, counts)
+			pool.t.Errorf("no event was %s, want at least one: %v", what, counts)
 		}
 	}
 }
 
-func (f *eventLog) countOutcomes(counts map[string]int) {
+func (el *eventLog) countOutcomes(counts map[string]int) {
 	switch {
-	case len(f.runs) > 1:
+	case len(el.runs) > 1:
 		counts["taken over"]++
-	case f.inDoubt > 0:
+	case el.inDoubt > 0:
 		counts["in doubt"]++
 	}
-	if f.tries == copiesPerEvent {
+	if el.tries == copiesPerEvent {
 		counts["completed without a retry"]++
-	} else if len(f.accepted) > 0 {
+	} else if len(el.accepted) > 0 {
 		counts["completed after a retry"]++
 	}
-	counts["runs"] += len(f.runs)
-	counts["tries"] += f.tries
+	counts["runs"] += len(el.runs)
+	counts["tries"] += el.tries
 }
 
 // mustBeStored compares what was acknowledged with the record.
-func (f *eventLog) mustBeStored(t *testing.T, e eventKey, got *storage.Found) {
+func (el *eventLog) mustBeStored(t *testing.T, e eventKey, got *storage.Found) {
 	t.Helper()
 	rec := &got.Record
-	for _, r := range f.runs {
+	for _, r := range el.runs {
 		if int64(rec.Fence) < r.fence {
 			t.Errorf("%v: the record has fence %d, want at least the granted %d", e, rec.Fence, r.fence)
 		}
 	}
-	if len(f.accepted) == 0 {
+	if len(el.accepted) == 0 {
 		return
 	}
-	body := f.accepted[0].body
+	body := el.accepted[0].body
 	if rec.State != claim.Completed || string(rec.Completion.Body) != body {
 		t.Errorf("%v: %.100q was acknowledged, but the record is %v %+v", e, body, rec.State, rec.Completion)
 	}
-	if !f.explainsResult(e, rec, strings.TrimRight(body, ".")) {
-		t.Errorf("%v: the result %.100q does not belong to the record's attempt %d and fence %d; runs: %+v", e, body, rec.Attempt, rec.Fence, f.runs)
+	if !el.explainsResult(e, rec, strings.TrimRight(body, ".")) {
+		t.Errorf("%v: the result %.100q does not belong to the record's attempt %d and fence %d; runs: %+v", e, body, rec.Attempt, rec.Fence, el.runs)
 	}
 }
 
 // explainsResult reports whether body comes from the run that held the record's
 // grant. If no handler ran under that grant, it may come from an earlier run: a
 // client uses a takeover to record work that it has already finished.
-func (f *eventLog) explainsResult(e eventKey, rec *claim.Record, body string) bool {
+func (el *eventLog) explainsResult(e eventKey, rec *claim.Record, body string) bool {
 	fence := int64(rec.Fence)
-	if slices.ContainsFunc(f.runs, func(r handlerRun) bool { return r.fence == fence }) {
+	if slices.ContainsFunc(el.runs, func(r handlerRun) bool { return r.fence == fence }) {
 		return body == resultOf(e, rec.Attempt, fence)
 	}
-	return e.consumer == regrantConsumer && slices.ContainsFunc(f.runs, func(r handlerRun) bool {
+	return e.consumer == regrantConsumer && slices.ContainsFunc(el.runs, func(r handlerRun) bool {
 		return r.fence < fence && body == resultOf(e, r.attempt, r.fence)
 	})
 }

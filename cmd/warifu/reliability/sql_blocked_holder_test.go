@@ -34,10 +34,10 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 			defer cancel()
-			s := newInstallation(t, newDatabase(t).url, 2)
-			servers := s.bootstrapAndStart()
-			s.change("tenants", "create", "acme")
-			secret := s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret
+			inst := newInstallation(t, newDatabase(t).url, 2)
+			servers := inst.bootstrapAndStart()
+			inst.change("tenants", "create", "acme")
+			secret := inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret
 			holderServer, otherServer := servers[0].clientWithKey(newKeyRef(secret)), servers[1].clientWithKey(newKeyRef(secret))
 			awaitGrants([]*tenantClient{holderServer, otherServer})
 			worker := servers[0].sdk(nil, warifu.WithAPIKey(secret), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
@@ -57,7 +57,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 				}
 			}
 
-			unlock := holdLock(t, s.store, lock)
+			unlock := holdLock(t, inst.store, lock)
 			for _, h := range holders {
 				if h.extends {
 					_, err := worker.Extend(ctx, h.grant, lease)

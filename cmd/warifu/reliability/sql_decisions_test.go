@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// These helpers deliver single events to servers that may still be recovering from a database fault.
+
 // recoveryReasons are the errors that a server may give while it recovers from a fault.
 var recoveryReasons = []warifuv1.Reason{
 	warifuv1.Reason_REASON_OVERLOADED, warifuv1.Reason_REASON_STORE_UNAVAILABLE,
@@ -44,13 +46,13 @@ func (e testEvent) newClaim() *warifuv1.ClaimRequest {
 }
 
 // decide resends a claim while the server recovers. It returns the decision, or the reason of any other error.
-func (m *tenantClient) decide(ctx context.Context, claim *warifuv1.ClaimRequest) (verdict string, fence int64) {
+func (client *tenantClient) decide(ctx context.Context, claim *warifuv1.ClaimRequest) (verdict string, fence int64) {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	var res *warifuv1.ClaimResponse
 	var err error
 	timeout := poll.UntilTrue(ctx, func() bool {
-		res, err = m.Claim(ctx, claim)
+		res, err = client.Claim(ctx, claim)
 		return !slices.Contains(recoveryReasons, reasonOf(err))
 	})
 	switch {
@@ -63,34 +65,34 @@ func (m *tenantClient) decide(ctx context.Context, claim *warifuv1.ClaimRequest)
 }
 
 // wantDecision delivers an event, and expects one of the given verdicts.
-func (m *tenantClient) wantDecision(when string, e testEvent, want ...string) {
-	m.t.Helper()
-	if got, _ := m.decide(m.t.Context(), e.newClaim()); !slices.Contains(want, got) {
-		m.t.Errorf("%s: %s/%s got %s, want one of %v", when, e.consumer, e.id, got, want)
+func (client *tenantClient) wantDecision(when string, e testEvent, want ...string) {
+	client.t.Helper()
+	if got, _ := client.decide(client.t.Context(), e.newClaim()); !slices.Contains(want, got) {
+		client.t.Errorf("%s: %s/%s got %s, want one of %v", when, e.consumer, e.id, got, want)
 	}
 }
 
 // mustGrant returns a granted attempt. It waits for an earlier lease to expire.
-func (m *tenantClient) mustGrant(e testEvent, lease time.Duration) op {
-	m.t.Helper()
+func (client *tenantClient) mustGrant(e testEvent, lease time.Duration) op {
+	client.t.Helper()
 	claim := e.newClaim()
 	claim.Lease = durationpb.New(lease)
 	var verdict string
 	var fence int64
-	poll.Eventually(m.t, "the earlier lease to expire", func() bool {
-		verdict, fence = m.decide(m.t.Context(), claim)
+	poll.Eventually(client.t, "the earlier lease to expire", func() bool {
+		verdict, fence = client.decide(client.t.Context(), claim)
 		return verdict != "IN_PROGRESS"
 	})
 	if verdict != "GRANTED" {
-		m.t.Fatalf("%s/%s got %s, want GRANTED", e.consumer, e.id, verdict)
+		client.t.Fatalf("%s/%s got %s, want GRANTED", e.consumer, e.id, verdict)
 	}
 	return op{consumer: e.consumer, event: e.id, attempt: claim.GetAttemptId(), fence: fence}
 }
 
 // mustRun claims and completes an event.
-func (m *tenantClient) mustRun(e testEvent) {
-	m.t.Helper()
-	noError(m.t, m.complete(m.mustGrant(e, leaseLength)))
+func (client *tenantClient) mustRun(e testEvent) {
+	client.t.Helper()
+	noError(client.t, client.complete(client.mustGrant(e, leaseLength)))
 }
 
 // sendInBackground calls send in a goroutine, and returns once its first request is in the server's

@@ -162,19 +162,19 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedInstallation(t, pooled, "mark")
-			noError(t, r.primary.RequireStandby(t.Context()))
-			r.run("doctor", "--store", r.store)
+			inst := newReplicatedInstallation(t, pooled, "mark")
+			noError(t, inst.primary.RequireStandby(t.Context()))
+			inst.run("doctor", "--store", inst.store)
 
 			const workers = 8
-			l := &ackLedger{t: t, clients: r.clients}
+			acks := &ackLedger{t: t, clients: inst.clients}
 			var stop atomic.Bool
 			var load sync.WaitGroup
 			t.Cleanup(load.Wait)
 			for range workers {
 				load.Go(func() {
 					for !stop.Load() && !t.Failed() {
-						l.process(t.Context())
+						acks.process(t.Context())
 					}
 				})
 			}
@@ -182,30 +182,30 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 				until := counter.Load() + int64(by)
 				poll.Eventually(t, what, func() bool { return counter.Load() >= until || t.Failed() })
 			}
-			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
-				advance("events complete", &l.completions, soakScaled(100))
+			for _, repair := range []func(){func() { noError(t, inst.standby.Start()) }, inst.failOver} {
+				advance("events complete", &acks.completions, soakScaled(100))
 				// The workers may all be at redeliveries, which only read and so have no unknown
 				// outcome. A completion always writes, even while the circuit breaker is open.
-				granted := l.begin(t.Context())
-				noError(t, r.standby.Kill())
-				load.Go(func() { l.complete(t.Context(), granted) })
-				advance("a resend times out too", &l.repeatedTimeouts, 1)
+				granted := acks.begin(t.Context())
+				noError(t, inst.standby.Kill())
+				load.Go(func() { acks.complete(t.Context(), granted) })
+				advance("a resend times out too", &acks.repeatedTimeouts, 1)
 				repair()
 			}
-			advance("events complete on the new primary", &l.completions, soakScaled(100))
+			advance("events complete on the new primary", &acks.completions, soakScaled(100))
 			stop.Store(true)
 			load.Wait()
 
-			for event, result := range l.results.Range {
-				l.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
+			for event, result := range acks.results.Range {
+				acks.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
 			}
-			t.Logf("%d completions, %d repeated timeouts", l.completions.Load(), l.repeatedTimeouts.Load())
-			for _, p := range r.servers {
+			t.Logf("%d completions, %d repeated timeouts", acks.completions.Load(), acks.repeatedTimeouts.Load())
+			for _, p := range inst.servers {
 				if !strings.Contains(p.metrics(), "\nwarifu_history_lost_total 0\n") {
 					t.Errorf("a lossless failover was reported as a loss:\n%s", p.Tail())
 				}
 			}
-			r.run("doctor", "--store", r.store)
+			inst.run("doctor", "--store", inst.store)
 		})
 	}
 }
@@ -217,28 +217,28 @@ func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 	for _, policy := range []string{"alert", "mark"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedInstallation(t, policy == "mark", policy)
-			leaked := r.issueKey("create", "--tenant", "acme", "--scope", "claim")
-			revoked := r.clientsWith(leaked)
+			inst := newReplicatedInstallation(t, policy == "mark", policy)
+			leaked := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
+			revoked := inst.clientsWith(leaked)
 			rejected := func(c *tenantClient) bool {
 				_, err := c.claimNew("orders")
 				return connect.CodeOf(err) == connect.CodeUnauthenticated
 			}
-			noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
-			noError(t, r.standby.Kill())
+			noError(t, inst.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+			noError(t, inst.standby.Kill())
 
-			l := &ackLedger{t: t, clients: r.clients}
+			acks := &ackLedger{t: t, clients: inst.clients}
 			for range 50 {
-				l.process(t.Context())
+				acks.process(t.Context())
 			}
-			r.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
+			inst.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
 			poll.Eventually(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
-			r.failOver()
+			inst.failOver()
 
 			if policy == "mark" {
-				l.wantRestored()
+				acks.wantRestored()
 			}
-			for i, p := range r.servers {
+			for i, p := range inst.servers {
 				poll.Eventually(t, "the server reports the loss and reloads its keys", func() bool {
 					m := p.metrics()
 					return strings.Contains(m, "\nwarifu_history_lost_total 1\n") && !strings.Contains(m, "\nwarifu_registry_restored_total 0\n")
@@ -249,18 +249,18 @@ func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 			}
 			var findings string
 			poll.Eventually(t, "there is a finding", func() bool {
-				findings = string(r.run("findings", "list", "-o", "json"))
+				findings = string(inst.run("findings", "list", "-o", "json"))
 				return strings.Contains(findings, "history_lost")
 			})
 			if strings.Count(findings, "history_lost") != 1 || !strings.Contains(findings, `from`) || !strings.Contains(findings, `until`) {
 				t.Errorf("want one finding with the interval: %s", findings)
 			}
-			newTerminal(t, currentProgram).mustFail("new_timeline", "doctor", "--store", r.store)
+			newTerminal(t, currentProgram).mustFail("new_timeline", "doctor", "--store", inst.store)
 			if policy == "mark" {
-				r.change("restore", "accept")
-				awaitGrants(r.clients)
+				inst.change("restore", "accept")
+				awaitGrants(inst.clients)
 			}
-			l.process(t.Context())
+			acks.process(t.Context())
 		})
 	}
 }
@@ -285,17 +285,17 @@ func (l *ackLedger) wantRestored() {
 // The frozen server's own commits all survive, so it learns of the loss only from the other's mark.
 func TestServerThatMissedALossGrantsNoLostEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "mark")
-	r.servers[1].MustSignal(t, syscall.SIGSTOP)
-	noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
-	noError(t, r.standby.Kill())
-	l := &ackLedger{t: t, clients: r.clients[:1]}
+	inst := newReplicatedInstallation(t, false, "mark")
+	inst.servers[1].MustSignal(t, syscall.SIGSTOP)
+	noError(t, inst.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+	noError(t, inst.standby.Kill())
+	acks := &ackLedger{t: t, clients: inst.clients[:1]}
 	for range 5 {
-		l.process(t.Context())
+		acks.process(t.Context())
 	}
-	r.failOver()
-	l.wantRestored()
-	r.servers[1].MustSignal(t, syscall.SIGCONT)
-	l.clients = r.clients[1:]
-	l.wantRestored()
+	inst.failOver()
+	acks.wantRestored()
+	inst.servers[1].MustSignal(t, syscall.SIGCONT)
+	acks.clients = inst.clients[1:]
+	acks.wantRestored()
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
+// These helpers inject faults: database locks, paused servers, replication lag and failovers.
+
 // The locks that another user of the database may hold.
 const (
 	tableLock = "LOCK TABLE claims"

@@ -11,21 +11,21 @@ import (
 
 func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 	t.Parallel()
-	s := newInstallation(t, newDatabase(t).url, 1)
-	server := s.bootstrapAndStart()[0]
+	inst := newInstallation(t, newDatabase(t).url, 1)
+	server := inst.bootstrapAndStart()[0]
 	tenant := func(name string) *tenantClient {
-		s.change("tenants", "create", name)
-		return server.clientWithKey(newKeyRef(s.issueKey("create", "--tenant", name, "--scope", "claim").Secret))
+		inst.change("tenants", "create", name)
+		return server.clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", name, "--scope", "claim").Secret))
 	}
 	locked, other := tenant("acme"), tenant("globex")
-	s.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
+	inst.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
 	o, err := locked.claimNew("orders")
 	noError(t, err)
 	o.kind = releaseCall // so that a claim has to write the row
 	_, err = send(t.Context(), locked, o)
 	noError(t, err)
 
-	holder, err := pgx.Connect(t.Context(), s.store)
+	holder, err := pgx.Connect(t.Context(), inst.store)
 	noError(t, err)
 	defer holder.Close(context.Background()) //nolint:errcheck // the test is over
 	_, err = holder.Exec(t.Context(), "BEGIN; SELECT FROM claims FOR UPDATE")

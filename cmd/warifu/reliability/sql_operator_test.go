@@ -24,16 +24,16 @@ type operator struct {
 	tenants  warifuv1connect.TenantAdminServiceClient
 }
 
-func (s *installation) operatorAt(p *process) *operator {
+func (inst *installation) operatorAt(p *process) *operator {
 	network := newHTTPTransport()
-	s.t.Cleanup(network.CloseIdleConnections)
-	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: bearerTransport{s.adminKey, network}}, p.url))
+	inst.t.Cleanup(network.CloseIdleConnections)
+	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: bearerTransport{inst.adminKey, network}}, p.url))
 	o := &operator{
-		terminal: newTerminal(s.t, currentProgram),
+		terminal: newTerminal(inst.t, currentProgram),
 		platform: warifuv1connect.NewPlatformAdminServiceClient(client),
 		tenants:  warifuv1connect.NewTenantAdminServiceClient(client),
 	}
-	o.env = []string{"WARIFU_URL=" + p.url, "WARIFU_API_KEY=" + s.adminKey}
+	o.env = []string{"WARIFU_URL=" + p.url, "WARIFU_API_KEY=" + inst.adminKey}
 	return o
 }
 

@@ -9,35 +9,35 @@ import (
 // be a new consumer with no records, and completed events would run again.
 func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "mark")
-	admin := r.operatorAt(r.servers[0])
+	inst := newReplicatedInstallation(t, false, "mark")
+	admin := inst.operatorAt(inst.servers[0])
 	admin.change("consumers", "put", "orders", "--tenant", "acme")
 	// An accepted mark does not cover an undated event, so only its record protects it.
 	undated, dated := testEvent{consumer: "orders", id: "undated"}, datedEvent("dated")
-	r.clients[0].mustRun(undated)
-	r.clients[0].mustRun(dated)
+	inst.clients[0].mustRun(undated)
+	inst.clients[0].mustRun(dated)
 	redeliver := func(when string, want ...string) {
-		for _, client := range r.clients {
+		for _, client := range inst.clients {
 			client.wantDecision(when, undated.as("sales"), want...)
 			client.wantDecision(when, dated.as("sales"), want...)
 		}
 	}
-	r.startLag()
+	inst.startLag()
 	for range 8 { // the revision then goes back, so that the servers reload at once
 		admin.changeRegistry()
 	}
 	admin.change("consumers", "rename", "orders", "sales", "--tenant", "acme")
 	redeliver("before the failover", "DUPLICATE")
 
-	r.promote()
+	inst.promote()
 	admin.awaitOpenMark()
 	redeliver("under the open mark", "DUPLICATE", "RESTORED")
 	admin.acceptMark()
-	awaitGrants(r.clients)
+	awaitGrants(inst.clients)
 	redeliver("after the acceptance", "DUPLICATE")
 
 	// A server that starts later has only the database's copy of the alias.
-	started := r.hosts[1].start().clientWithKey(r.clients[0].key)
+	started := inst.hosts[1].start().clientWithKey(inst.clients[0].key)
 	started.wantDecision("on a new server", undated.as("sales"), "DUPLICATE")
 }
 
@@ -48,9 +48,9 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 	for name, declared := range map[string]bool{"the server missed the deletion": true, "the server loaded the deletion": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newInstallation(t, newDatabase(t).url, 2)
-			servers := s.bootstrapAndStart()
-			admin := s.operatorAt(servers[0])
+			inst := newInstallation(t, newDatabase(t).url, 2)
+			servers := inst.bootstrapAndStart()
+			admin := inst.operatorAt(servers[0])
 			admin.change("tenants", "create", "acme")
 			admin.change("consumers", "put", "orders", "--tenant", "acme")
 			admin.change("consumers", "put", "sales", "--tenant", "acme")
@@ -59,7 +59,7 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 				deleteName()
 			}
 			// A server that accepts this key has loaded all earlier changes.
-			stale := servers[1].clientWithKey(newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret))
+			stale := servers[1].clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret))
 			awaitGrants([]*tenantClient{stale})
 			done := datedEvent("done")
 			stale.mustRun(done)

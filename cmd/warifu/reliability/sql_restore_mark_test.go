@@ -24,7 +24,7 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 	for _, filter := range []string{"on", "off"} {
 		t.Run("filter "+filter, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedInstallation(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
+			inst := newReplicatedInstallation(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
 			waitFor := func(e testEvent, client *tenantClient) (wait func()) {
 				claim := e.newClaim()
 				claim.Wait = durationpb.New(30 * time.Second)
@@ -35,21 +35,21 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 				})
 			}
 			early, late := datedEvent("waited before the failover"), datedEvent("arrived before the mark")
-			holders := []op{r.clients[0].mustGrant(early, lease), r.clients[0].mustGrant(late, lease)}
-			r.startLag()
+			holders := []op{inst.clients[0].mustGrant(early, lease), inst.clients[0].mustGrant(late, lease)}
+			inst.startLag()
 
-			awaitEarly := waitFor(early, r.clients[1])
-			poll.Eventually(t, "the claim to wait", func() bool { return sumMetric("warifu_waiters", r.servers[1]) == 1 })
-			r.servers[1].pause() // so that it sees neither the completion nor the outage
+			awaitEarly := waitFor(early, inst.clients[1])
+			poll.Eventually(t, "the claim to wait", func() bool { return sumMetric("warifu_waiters", inst.servers[1]) == 1 })
+			inst.servers[1].pause() // so that it sees neither the completion nor the outage
 			for _, holder := range holders {
-				noError(t, r.clients[0].complete(holder))
+				noError(t, inst.clients[0].complete(holder))
 			}
-			r.servers[0].pause()
-			r.promote()
-			awaitLate := waitFor(late, r.clients[0])
-			r.servers[0].resume()
-			r.operatorAt(r.servers[0]).awaitOpenMark()
-			r.servers[1].resume()
+			inst.servers[0].pause()
+			inst.promote()
+			awaitLate := waitFor(late, inst.clients[0])
+			inst.servers[0].resume()
+			inst.operatorAt(inst.servers[0]).awaitOpenMark()
+			inst.servers[1].resume()
 			awaitEarly()
 			awaitLate()
 		})
@@ -60,11 +60,11 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 // attempt must not make the event claimable again.
 func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "mark")
-	client, admin := r.clients[0], r.operatorAt(r.servers[0])
+	inst := newReplicatedInstallation(t, false, "mark")
+	client, admin := inst.clients[0], inst.operatorAt(inst.servers[0])
 	release := func(o op) {
 		o.kind = releaseCall
-		got := (&ackLedger{t: t, clients: r.clients}).resend(t.Context(), o)
+		got := (&ackLedger{t: t, clients: inst.clients}).resend(t.Context(), o)
 		if got.verdict != "OK" && got.verdict != "STALE" {
 			t.Fatalf("%v: got %+v, want OK or STALE", o, got)
 		}
@@ -72,11 +72,11 @@ func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 	resent, slow := datedEvent("resent release"), datedEvent("slow release")
 	resentAttempt := client.mustGrant(resent, leaseLength)
 	slowAttempt := client.mustGrant(slow, shortLease)
-	r.startLag()
+	inst.startLag()
 	release(resentAttempt)
 	client.mustRun(resent)
 	client.mustRun(slow)
-	r.promote()
+	inst.promote()
 	admin.awaitOpenMark()
 	client.wantDecision("before the release", slow, "RESTORED")
 
@@ -96,14 +96,14 @@ func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
-	s := newInstallation(t, db.url, 2)
-	for _, h := range s.hosts {
+	inst := newInstallation(t, db.url, 2)
+	for _, h := range inst.hosts {
 		h.set("on_history_loss", "mark")
 	}
-	servers := s.bootstrapAndStart()
-	s.change("tenants", "create", "acme")
-	key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
-	admin, bystander, witness := s.operatorAt(servers[0]), servers[0].clientWithKey(key), servers[1].clientWithKey(key)
+	servers := inst.bootstrapAndStart()
+	inst.change("tenants", "create", "acme")
+	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	admin, bystander, witness := inst.operatorAt(servers[0]), servers[0].clientWithKey(key), servers[1].clientWithKey(key)
 	awaitGrants([]*tenantClient{bystander, witness})
 
 	// The dump has all of the first server's records, so that server only suspects a loss.
@@ -138,10 +138,10 @@ func TestStartingServerGivesTheOthersTimeToSetAMark(t *testing.T) {
 	t.Parallel()
 	// A running server notices a loss within half a second, and gets a second to report it.
 	const reportTime = 1500 * time.Millisecond
-	s := newInstallation(t, newDatabase(t).url, 1)
-	s.hosts[0].set("on_history_loss", "mark")
+	inst := newInstallation(t, newDatabase(t).url, 1)
+	inst.hosts[0].set("on_history_loss", "mark")
 	start := time.Now()
-	s.hosts[0].start()
+	inst.hosts[0].start()
 	if took := time.Since(start); took < reportTime {
 		t.Errorf("the server was ready after %v, want at least %v", took, reportTime)
 	}

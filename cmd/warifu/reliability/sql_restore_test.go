@@ -18,20 +18,20 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			t.Parallel()
 			db := newEmptyDatabase(t)
 			db.migrate(currentProgram)
-			s := newInstallation(t, db.url, 1)
-			h := s.hosts[0]
+			inst := newInstallation(t, db.url, 1)
+			h := inst.hosts[0]
 			h.set("on_history_loss", "mark")
-			server := s.bootstrapAndStart()[0]
-			s.change("tenants", "create", "acme")
-			key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
-			l := &ackLedger{t: t, clients: []*tenantClient{server.clientWithKey(key)}}
-			awaitGrants(l.clients)
+			server := inst.bootstrapAndStart()[0]
+			inst.change("tenants", "create", "acme")
+			key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+			acks := &ackLedger{t: t, clients: []*tenantClient{server.clientWithKey(key)}}
+			awaitGrants(acks.clients)
 			wantDoctorFails := func() { newTerminal(t, currentProgram).mustFail("runbook", "doctor", "--store", db.url) }
 
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
 			for range 10 {
-				l.process(t.Context())
+				acks.process(t.Context())
 			}
 			if stopped {
 				server.Kill()
@@ -45,9 +45,9 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			})
 			if stopped {
 				wantDoctorFails()
-				l.clients[0] = h.start().clientWithKey(key)
+				acks.clients[0] = h.start().clientWithKey(key)
 			}
-			l.wantRestored()
+			acks.wantRestored()
 			wantDoctorFails()
 		})
 	}
@@ -59,11 +59,11 @@ func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	t.Parallel()
 	db := newEmptyDatabase(t)
 	db.migrate(currentProgram)
-	s := newInstallation(t, db.url, 1)
-	s.hosts[0].set("on_history_loss", "mark")
-	server := s.bootstrapAndStart()[0]
-	s.change("tenants", "create", "acme")
-	key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	inst := newInstallation(t, db.url, 1)
+	inst.hosts[0].set("on_history_loss", "mark")
+	server := inst.bootstrapAndStart()[0]
+	inst.change("tenants", "create", "acme")
+	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
 	client := server.clientWithKey(key)
 	awaitGrants([]*tenantClient{client})
 	queued := newAttempt("queued").claim()
@@ -82,7 +82,7 @@ func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 		}
 		return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
 	})
-	s.change("restore", "withdraw")
+	inst.change("restore", "withdraw")
 	poll.Eventually(t, "the event is granted", func() bool {
 		res, _ := client.Claim(t.Context(), queued)
 		return res.GetDecision() == warifuv1.Decision_DECISION_GRANTED

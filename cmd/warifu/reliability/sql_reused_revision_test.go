@@ -50,21 +50,21 @@ const directoryLoadsMetric = "warifu_directory_loads_total"
 // The restore mark refuses events that the failover may have lost, as RESTORED.
 func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false, "mark")
 	lost := datedEvent("lost")
-	r.failOverDuringPause(
-		func(*operator) { r.clients[1].mustRun(lost) },
-		func(*operator) { r.clients[0].wantDecision("on the running server", lost, "RESTORED") },
+	inst.failOverDuringPause(
+		func(*operator) { inst.clients[1].mustRun(lost) },
+		func(*operator) { inst.clients[0].wantDecision("on the running server", lost, "RESTORED") },
 	)
-	r.clients[1].wantDecision("on the resumed server", lost, "RESTORED")
+	inst.clients[1].wantDecision("on the resumed server", lost, "RESTORED")
 }
 
 func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "mark")
-	created := r.issueKey("create", "--tenant", "acme", "--scope", "claim")
-	key := &probedKey{id: created.Key.ID, clients: r.clientsWith(created)}
-	r.failOverDuringPause(
+	inst := newReplicatedInstallation(t, false, "mark")
+	created := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
+	key := &probedKey{id: created.Key.ID, clients: inst.clientsWith(created)}
+	inst.failOverDuringPause(
 		func(*operator) {},
 		func(admin *operator) { admin.changeWithRetry("keys", "revoke", key.id, "--tenant", "acme") },
 	)
@@ -80,8 +80,8 @@ func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 // A server that has not reloaded yet would let the lost tenant's keys read the new tenant's records.
 func TestNewTenantDoesNotGetTheIDOfALostOne(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedInstallation(t, false, "alert")
-	admin := r.operatorAt(r.servers[0])
+	inst := newReplicatedInstallation(t, false, "alert")
+	admin := inst.operatorAt(inst.servers[0])
 	create := func(name string) (id int64) {
 		admin.eventually("a new tenant", func(ctx context.Context) error {
 			res, err := admin.platform.CreateTenant(ctx, &warifuv1.CreateTenantRequest{Name: name, Change: &warifuv1.Change{Reason: "a test"}})
@@ -90,9 +90,9 @@ func TestNewTenantDoesNotGetTheIDOfALostOne(t *testing.T) {
 		})
 		return id
 	}
-	r.startLag()
+	inst.startLag()
 	lost := create("lost")
-	r.promote()
+	inst.promote()
 	poll.Eventually(t, "the server to find the loss", func() bool { return len(admin.lossFindings()) > 0 })
 	if next := create("next"); next <= lost {
 		t.Errorf("the new tenant has the ID %d, want one above the lost tenant's %d", next, lost)

@@ -45,9 +45,9 @@ func TestUpgradeOfEmbeddedStoreRollsBackUntilItsFormatChanges(t *testing.T) {
 }
 
 // killAndStart kills a server and starts the given version in its place.
-func (y *upgradeFixture) killAndStart(i int, program string) {
-	y.t.Helper()
-	y.servers[i].mustKill()
-	y.hosts[i].program = program
-	y.servers[i] = y.hosts[i].start()
+func (inst *upgradeFixture) killAndStart(i int, program string) {
+	inst.t.Helper()
+	inst.servers[i].mustKill()
+	inst.hosts[i].program = program
+	inst.servers[i] = inst.hosts[i].start()
 }

@@ -12,11 +12,11 @@ import (
 const exitPrecondition = 9
 
 // aliasBindingAndWebhook returns the commands that store what servers before 0.1.0 cannot read.
-func (y *upgradeFixture) aliasBindingAndWebhook() [][]string {
+func (inst *upgradeFixture) aliasBindingAndWebhook() [][]string {
 	return [][]string{
 		{"consumers", "rename", "orders", "sales"},
 		{"groups", "bind", "acme-devs", "--scope", "admin:tenant"},
-		{"webhook", "set", y.servers[0].url + "/hook", "--secret-file", "webhook.secret"},
+		{"webhook", "set", inst.servers[0].url + "/hook", "--secret-file", "webhook.secret"},
 	}
 }
 

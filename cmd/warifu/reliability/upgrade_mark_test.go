@@ -18,31 +18,31 @@ func TestUpgradeSharesProvisionalMarksWithARelease(t *testing.T) {
 			t.Parallel()
 			db := newEmptyDatabase(t)
 			db.migrate(currentProgram)
-			s := newInstallation(t, db.url, 2)
-			s.hosts[1].set("on_history_loss", "mark")
-			s.hosts[1].program, s.hosts[0].program = programs[0], programs[1]
-			servers := s.bootstrapAndStart()
-			s.change("tenants", "create", "acme")
-			key := newKeyRef(s.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+			inst := newInstallation(t, db.url, 2)
+			inst.hosts[1].set("on_history_loss", "mark")
+			inst.hosts[1].program, inst.hosts[0].program = programs[0], programs[1]
+			servers := inst.bootstrapAndStart()
+			inst.change("tenants", "create", "acme")
+			key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
 			setter, reader := servers[1].clientWithKey(key), servers[0].clientWithKey(key)
 			awaitGrants([]*tenantClient{setter, reader})
 
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
-			l := &ackLedger{t: t, clients: []*tenantClient{setter}}
-			l.process(t.Context())
+			acks := &ackLedger{t: t, clients: []*tenantClient{setter}}
+			acks.process(t.Context())
 			poll.EventuallyNoError(t, "pg_restore wins its locks", func() error {
 				_, err := db.database.Run(t.Context(), dump, "pg_restore", "--clean", "--single-transaction", "--dbname", db.url)
 				return err
 			})
-			l.wantRestored()
+			acks.wantRestored()
 			if programs[1] == old.program { // it learns of the mark only by polling
 				poll.Eventually(t, "the release loads the mark", func() bool { return strings.Contains(servers[0].metrics(), "\nwarifu_restore_open 1\n") })
 			}
-			l.clients = []*tenantClient{reader}
-			l.wantRestored()
+			acks.clients = []*tenantClient{reader}
+			acks.wantRestored()
 
-			s.change("restore", "withdraw") // at the reader
+			inst.change("restore", "withdraw") // at the reader
 			awaitGrants([]*tenantClient{setter, reader})
 		})
 	}

@@ -11,6 +11,8 @@ import (
 	"testing"
 )
 
+// These helpers build earlier commits of Warifu, for the upgrade tests.
+
 // upgradeTests enables the tests that build earlier commits. So does the soak tier.
 const upgradeTests = "WARIFU_UPGRADE"
 

@@ -14,6 +14,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// This file sends operations through the generated client, and reduces the responses to replies that
+// the model of the contract can check.
+
 // opKind is a kind of call, or leaseExpiry, which tests cause by advancing the clock.
 type opKind uint8
 
@@ -27,7 +30,7 @@ const (
 	leaseExpiry
 )
 
-var kindNames = [...]string{"claim", "record", "complete", "extend", "release", "lookup", "lapse"}
+var kindNames = [...]string{"claim", "record", "complete", "extend", "release", "lookup", "lease expiry"}
 
 func (k opKind) String() string { return kindNames[k] }
 

@@ -88,85 +88,85 @@ type acceptance struct {
 
 func startWorkerPool(t *testing.T, rng *rand.Rand, replicas []*replica) *workerPool {
 	t.Helper()
-	s := &workerPool{t: t, closing: make(chan struct{})}
-	s.close = sync.OnceFunc(func() { close(s.closing) })
-	s.mu.logs = map[eventKey]*eventLog{}
+	pool := &workerPool{t: t, closing: make(chan struct{})}
+	pool.close = sync.OnceFunc(func() { close(pool.closing) })
+	pool.mu.logs = map[eventKey]*eventLog{}
 	for _, r := range replicas {
-		s.clients = append(s.clients, r.sdk)
+		pool.clients = append(pool.clients, r.sdk)
 	}
 	for range poolWorkers {
 		rng := forkRandom(rng)
-		s.workers.Go(func() {
-			for e, ok := s.next(rng); ok && !t.Failed(); e, ok = s.next(rng) {
-				s.deliver(e, rng)
+		pool.workers.Go(func() {
+			for e, ok := pool.next(rng); ok && !t.Failed(); e, ok = pool.next(rng) {
+				pool.deliver(e, rng)
 			}
 		})
 	}
-	return s
+	return pool
 }
 
 // drain stops creating events, and returns when all deliveries are done.
-func (s *workerPool) drain() {
-	s.close()
-	s.workers.Wait()
+func (pool *workerPool) drain() {
+	pool.close()
+	pool.workers.Wait()
 }
 
 // next takes a delivery. It returns false once the pool is draining and the queue is empty.
-func (s *workerPool) next(rng *rand.Rand) (eventKey, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (pool *workerPool) next(rng *rand.Rand) (eventKey, bool) {
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
 	select {
-	case <-s.closing:
+	case <-pool.closing:
 	default:
-		if len(s.mu.queue) < poolWorkers*copiesPerEvent {
-			e, f := eventKey{[]string{regrantConsumer, holdConsumer}[rng.IntN(2)], fmt.Sprint("errand ", s.mu.created)}, &eventLog{first: succeed}
-			if s.mu.created < len(scriptedEvents) {
-				e.consumer, f.first = scriptedEvents[s.mu.created].consumer, scriptedEvents[s.mu.created].behavior
+		if len(pool.mu.queue) < poolWorkers*copiesPerEvent {
+			e, f := eventKey{[]string{regrantConsumer, holdConsumer}[rng.IntN(2)], fmt.Sprint("errand ", pool.mu.created)}, &eventLog{first: succeed}
+			if pool.mu.created < len(scriptedEvents) {
+				e.consumer, f.first = scriptedEvents[pool.mu.created].consumer, scriptedEvents[pool.mu.created].behavior
 			}
-			s.mu.created++
-			s.mu.logs[e] = f
-			s.mu.queue = append(s.mu.queue, slices.Repeat([]eventKey{e}, copiesPerEvent)...)
+			pool.mu.created++
+			pool.mu.logs[e] = f
+			pool.mu.queue = append(pool.mu.queue, slices.Repeat([]eventKey{e}, copiesPerEvent)...)
 		}
 	}
-	if len(s.mu.queue) == 0 {
+	if len(pool.mu.queue) == 0 {
 		return eventKey{}, false
 	}
-	i := rng.IntN(len(s.mu.queue))
-	e := s.mu.queue[i]
-	s.mu.queue = slices.Delete(s.mu.queue, i, i+1)
+	i := rng.IntN(len(pool.mu.queue))
+	e := pool.mu.queue[i]
+	pool.mu.queue = slices.Delete(pool.mu.queue, i, i+1)
 	return e, true
 }
 
 // deliver handles a delivery through a random server, and requeues it unless it ended.
-func (s *workerPool) deliver(e eventKey, rng *rand.Rand) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), waitTimeout)
+func (pool *workerPool) deliver(e eventKey, rng *rand.Rand) {
+	ctx, cancel := context.WithTimeout(pool.t.Context(), waitTimeout)
 	defer cancel()
 	claimed := time.Now()
 	var run *handlerRun
 	long := rng.IntN(8) == 0
-	result, err := s.clients[rng.IntN(len(s.clients))].Do(ctx, warifu.Event{Consumer: e.consumer, ID: e.event},
+	result, err := pool.clients[rng.IntN(len(pool.clients))].Do(ctx, warifu.Event{Consumer: e.consumer, ID: e.event},
 		func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 			run = &handlerRun{claimed: claimed, started: time.Now(), leaseUntil: g.LeaseUntil, fence: g.Fence, attempt: g.Attempt}
 			defer func() { run.ended = time.Now() }()
-			return runHandler(ctx, e, g, s.nextBehavior(e, rng), long)
+			return runHandler(ctx, e, g, pool.nextBehavior(e, rng), long)
 		}, warifu.WithLease(shortLease), warifu.WithWait(time.Duration(rng.IntN(2))*shortLease/2))
-	s.recordDelivery(e, run, &result, err)
+	pool.recordDelivery(e, run, &result, err)
 	if result.Accepted || errors.Is(err, warifu.ErrInDoubt) {
 		return
 	}
 	pause := time.NewTimer(time.Duration(rng.Int64N(int64(nackMax))))
 	defer pause.Stop()
 	<-pause.C
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.queue = append(s.mu.queue, e)
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+	pool.mu.queue = append(pool.mu.queue, e)
 }
 
 // nextBehavior chooses what the handler does in this run.
-func (s *workerPool) nextBehavior(e eventKey, rng *rand.Rand) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f, behavior := s.mu.logs[e], behaviorMix[rng.IntN(len(behaviorMix))]
+func (pool *workerPool) nextBehavior(e eventKey, rng *rand.Rand) int {
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+	f, behavior := pool.mu.logs[e], behaviorMix[rng.IntN(len(behaviorMix))]
 	if f.first != succeed {
 		behavior, f.first = f.first, succeed
 	}
@@ -203,10 +203,10 @@ func runHandler(ctx context.Context, e eventKey, g warifu.Grant, behavior int, l
 }
 
 // recordDelivery adds a delivery's outcome to the event's log.
-func (s *workerPool) recordDelivery(e eventKey, run *handlerRun, result *warifu.Result, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f := s.mu.logs[e]
+func (pool *workerPool) recordDelivery(e eventKey, run *handlerRun, result *warifu.Result, err error) {
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+	f := pool.mu.logs[e]
 	f.tries++
 	if run != nil {
 		f.runs = append(f.runs, *run)
@@ -222,26 +222,26 @@ func (s *workerPool) recordDelivery(e eventKey, run *handlerRun, result *warifu.
 		warifu.ErrResultConflict, warifu.ErrAttemptEnded, warifu.ErrUnauthenticated,
 	} {
 		if errors.Is(err, wrong) {
-			s.t.Errorf("%v: unexpected error: %v", e, err)
+			pool.t.Errorf("%v: unexpected error: %v", e, err)
 		}
 	}
 	if f.tries > deliveriesMax {
-		s.t.Errorf("%v is not accepted after %d deliveries; last error: %v", e, f.tries, err)
+		pool.t.Errorf("%v is not accepted after %d deliveries; last error: %v", e, f.tries, err)
 	}
 }
 
 // violations returns the guarantees that were broken for one event.
-func (f *eventLog) violations(e eventKey) error {
+func (el *eventLog) violations(e eventKey) error {
 	var errs []error
 	failIf := func(bad bool, format string, args ...any) {
 		if bad {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	slices.SortFunc(f.runs, func(a, b handlerRun) int { return a.started.Compare(b.started) })
-	done := slices.MinFunc(append(f.accepted, acceptance{at: farFuture}), func(a, b acceptance) int { return a.at.Compare(b.at) })
-	for i, r := range f.runs {
-		for _, earlier := range f.runs[:i] {
+	slices.SortFunc(el.runs, func(a, b handlerRun) int { return a.started.Compare(b.started) })
+	done := slices.MinFunc(append(el.accepted, acceptance{at: farFuture}), func(a, b acceptance) int { return a.at.Compare(b.at) })
+	for i, r := range el.runs {
+		for _, earlier := range el.runs[:i] {
 			failIf(r.fence == earlier.fence, "fence %d was given twice", r.fence)
 			if r.fence < earlier.fence {
 				// The two claims may have overlapped, and then either order is valid.
@@ -253,11 +253,11 @@ func (f *eventLog) violations(e eventKey) error {
 		}
 		failIf(r.claimed.After(done.at), "fence %d was granted after the completion", r.fence)
 	}
-	failIf(e.consumer == holdConsumer && len(f.runs) > 1, "%d runs under HOLD", len(f.runs))
-	failIf(e.consumer == regrantConsumer && f.inDoubt > 0, "in doubt under REGRANT")
-	failIf(len(f.accepted)+f.inDoubt != copiesPerEvent, "%d copies were accepted and %d in doubt, want %d in all", len(f.accepted), f.inDoubt, copiesPerEvent)
-	for _, a := range f.accepted {
-		failIf(a.body != f.accepted[0].body, "two results: %.100q and %.100q", a.body, f.accepted[0].body)
+	failIf(e.consumer == holdConsumer && len(el.runs) > 1, "%d runs under HOLD", len(el.runs))
+	failIf(e.consumer == regrantConsumer && el.inDoubt > 0, "in doubt under REGRANT")
+	failIf(len(el.accepted)+el.inDoubt != copiesPerEvent, "%d copies were accepted and %d in doubt, want %d in all", len(el.accepted), el.inDoubt, copiesPerEvent)
+	for _, a := range el.accepted {
+		failIf(a.body != el.accepted[0].body, "two results: %.100q and %.100q", a.body, el.accepted[0].body)
 	}
 	return errors.Join(errs...)
 }

@@ -20,6 +20,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// Crash tests run the test binary as a worker process, which handles one delivery with the SDK and can
+// kill itself at a chosen point. This file has both that process and the test's handle on it.
+
 // workerConfig describes the one delivery that a worker process handles.
 type workerConfig struct {
 	URL, Key        string
