@@ -10,12 +10,12 @@ import (
 
 // parseTimeline returns one interval for each character:
 //
-//	+  healthy
-//	-  a call failed
-//	o  an arrival was not started
-//	f  fewer than 70 % of the arrivals were answered
-//	s  p99 latency was above the limit of 1 s
-//	.  no arrivals
+//	'+'  healthy
+//	'-'  a call failed
+//	'o'  an arrival was not started
+//	'f'  fewer than 70 % of the arrivals were answered
+//	's'  p99 latency was above the limit of 1 s
+//	'.'  no arrivals
 func parseTimeline(timeline string) []report.Interval {
 	all := make([]report.Interval, len(timeline))
 	for i, what := range timeline {
