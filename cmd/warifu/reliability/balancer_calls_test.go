@@ -62,10 +62,12 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 			return fmt.Sprintf(`{"consumer":%q,"eventId":%q,"attemptId":%q,%s}`, regrantConsumer, event, uuid.NewString(), more)
 		}
 
-		// The wait outlasts nginx's timeout for other calls, and the connection's age.
+		// A long poll works: the second claim waits for longer than nginx's timeout for other calls,
+		// and than the connection's maximum age.
 		expect(worker, claimServicePath+"Claim", claim("held", `"lease":"120s"`), http.StatusOK, "GRANTED")
 		expect(worker, claimServicePath+"Claim", claim("held", fmt.Sprintf(`"wait":"%ds"`, min(soakScaled(5), 30))), http.StatusOK, "IN_PROGRESS")
 
+		// Large bodies pass, and the server itself rejects a batch above its size limit.
 		batch := func(size int) string {
 			items := make([]string, size)
 			for i := range items {
@@ -77,6 +79,7 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 		expect(worker, claimServicePath+"BatchClaim", batch(31), http.StatusOK, "DUPLICATE")
 		expect(worker, claimServicePath+"BatchClaim", batch(32), http.StatusBadRequest, "REASON_INVALID_FIELD")
 
+		// The admin API and the web console, with its session cookie, work too.
 		const platform = "/warifu.v1.PlatformAdminService/"
 		expect(&http.Client{Transport: bearerTransport{admin.Key, b.tlsClient.Transport}}, platform+"CreateTenant", `{"name":"billing","change":{"reason":"test"}}`, http.StatusOK, "billing")
 
@@ -154,6 +157,7 @@ func TestBalancerLeavesAFrozenServerAfterAllHaveFailed(t *testing.T) {
 	var stream sync.WaitGroup
 	defer stream.Wait()
 	defer close(release)
+	// Make both servers fail, keep a long call open on the second, and freeze the first.
 	url := b.tlsURL + claimServicePath
 	for range 2 {
 		httpCall(t, b.tlsClient, url+"Claim", "crash")
@@ -227,6 +231,7 @@ func TestBalancerPrefersServersWithADatabase(t *testing.T) {
 		fakeBackend(t, &health[0], func(context.Context, string) { calls[0].Add(1) }),
 		fakeBackend(t, &health[1], func(context.Context, string) { calls[1].Add(1) }),
 	})
+	// First only server 1 loses its database, and then server 2 as well.
 	for i, wantFirstUsed := range []bool{false, true} {
 		health[i].storeDown.Store(true)
 		poll.Eventually(t, "the check fails", func() bool { return strings.Contains(b.Output(), fmt.Sprintf("servers/warifu%d is stopping", i+1)) })

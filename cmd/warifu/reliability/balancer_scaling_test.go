@@ -19,6 +19,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
+// A stream is a long-lived connection that an SDK upgrades to, and that carries many calls.
+// streamsOpen is the metric that counts them.
 const streamsOpen = "warifu_streams_open"
 
 // serverPool is three servers on one database. None is started yet.
@@ -174,6 +176,7 @@ func TestBalancerMovesStreamsOffAServerThatShutsDown(t *testing.T) {
 		traffic := start(t, p.addresses[:2]).startTraffic(command, p.key, "default")
 		poll.Eventually(t, "the server has a stream", func() bool { return sumMetric(streamsOpen, stopping) > 0 })
 		stopping.mustStop()
+		// Most of the traffic's six clients must have a stream again.
 		poll.Eventually(t, "the other server has the streams", func() bool { return sumMetric(streamsOpen, remaining) >= 4 })
 		traffic.await(300)
 		traffic.finish()

@@ -15,7 +15,7 @@ import (
 )
 
 // countingProxy sits in front of a server. It counts plain HTTP calls, and requests to upgrade
-// to a stream.
+// to a stream, which is a long-lived connection that carries many calls.
 type countingProxy struct {
 	address         string
 	calls, upgrades atomic.Int64
@@ -45,7 +45,8 @@ func startCountingProxy(t *testing.T, server *process, refusal int) *countingPro
 	return p
 }
 
-// Traefik and Caddy run without the health checks of their recipes here.
+// Once the clients have their streams, almost no calls are plain HTTP requests. Traefik and Caddy
+// run without the health checks of their shipped configurations here.
 func TestBalancerCarriesCallsOnStreams(t *testing.T) {
 	commands := trafficCommands(t)
 	t.Parallel()

@@ -22,7 +22,8 @@ const (
 )
 
 // crashRow is what the contract specifies when a worker dies at a given point, and its event
-// is then delivered twice more.
+// is then delivered twice more. The consumer determines the policy for an expired lease. REGRANT
+// lets the next attempt take over. HOLD refuses it with IN_DOUBT, until an operator decides.
 type crashRow struct {
 	consumer, dieAt string
 	decisions       []string // of the three deliveries
@@ -37,6 +38,7 @@ func crashTable() []crashRow {
 	takenOver := []string{"GRANTED", "GRANTED", "DUPLICATE"}
 	inDoubt := []string{"GRANTED", "IN_DOUBT", "IN_DOUBT"}
 	return []crashRow{
+		// consumer, dieAt, decisions, attempts, effects, takeover, final
 		{regrantConsumer, noCrash, ranOnce, 1, 1, "NONE", warifu.StateCompleted},
 		{regrantConsumer, afterClaim, takenOver, 2, 1, "LEASE_LAPSED", warifu.StateCompleted},
 		// REGRANT repeats the effect here, as documented: the server cannot know that it

@@ -43,7 +43,7 @@ func TestExportIncludesTenantsAndConsumersBeyondOnePage(t *testing.T) {
 	}
 	text := string(cli.run("export"))
 	if strings.Count(text, "- name: t") != rows || strings.Count(text, "- name: c") != rows {
-		t.Errorf("%d names, want %d", strings.Count(text, "- name: "), 2*rows)
+		t.Errorf("the export has %d tenants and %d consumers, want %d of each", strings.Count(text, "- name: t"), strings.Count(text, "- name: c"), rows)
 	}
 	if diff := apply(text, "--prune", "--dry-run"); !strings.Contains(diff, "no change") {
 		t.Errorf("the export differs from the installation: %s", diff)

@@ -125,6 +125,7 @@ func (h *history) requireLinearizable(t *testing.T) {
 
 // requiredResponses must all occur in a long random history. Otherwise the test did not
 // exercise the whole contract.
+// "record" is a claim that also stores its result, and "unknown" is a lost response.
 var requiredResponses = []string{
 	"claim GRANTED", "claim DUPLICATE", "claim IN_PROGRESS", "claim ATTEMPT_ENDED", "claim GRANTED after RELEASED", "claim unknown",
 	"record GRANTED", "record DUPLICATE", "complete OK", "complete STALE", "complete RESULT_CONFLICT", "complete unknown",

@@ -23,7 +23,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Every host has two consumers, named after their policy for an expired lease.
+// Every host has two consumers, named after their policy for an expired lease. REGRANT lets
+// another attempt take over. HOLD refuses further attempts until an operator decides.
 const (
 	regrantConsumer = "regrant"
 	holdConsumer    = "hold"

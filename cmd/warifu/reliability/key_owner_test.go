@@ -32,8 +32,8 @@ type keyOwner struct {
 type ownedKey struct {
 	consumer, event string
 	states          possibleStates
-	unanswered      *op // the call that got no response, if any
-	touched         bool
+	unanswered      *op  // the call that got no response, if any
+	touched         bool // it is in keyOwner.dirty
 }
 
 // knownState is the state of a key that has no unanswered call.
@@ -141,6 +141,7 @@ func (o *keyOwner) exchange(ctx context.Context, c claimClient, server int, keys
 	return answered
 }
 
+// applyReply records a call, and narrows the key's possible states to those that explain its reply.
 func (o *keyOwner) applyReply(key *ownedKey, e historyEntry) (answered bool) {
 	answered = e.reply.verdict != unknown && e.reply.verdict != notApplied
 	if e.reply.verdict == unknown {

@@ -167,9 +167,9 @@ func validHistory() []historyEntry {
 	return sends
 }
 
-// A record call claims and completes in one step. Here the holder sends one under HOLD, and
-// its lease expires at time 20. The server may decide the call before the expiry and store
-// it afterwards, so that another call sees IN_DOUBT in between.
+// A record call claims and completes in one step. Here the holder sends one, and its lease expires
+// at time 20. This consumer allows no takeover, so other calls then see IN_DOUBT. The server may
+// decide the record call before the expiry and store it afterwards, so that one does in between.
 func TestCheckerAcceptsARecordOnlyIfSentBeforeLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	granted := reply{verdict: "GRANTED", attempt: "a", takeover: "UNSPECIFIED", number: 1, fence: 9}

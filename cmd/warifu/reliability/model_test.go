@@ -4,7 +4,9 @@ import "slices"
 
 // This file is an independent model of the contract for one key, written from the
 // documentation. It gives each call's response and next state. Leases expire only through
-// the leaseExpiry operation, and records never expire.
+// the leaseExpiry operation, and records never expire. After an expiry, holdConsumer's event is
+// IN_DOUBT and refuses new attempts, while another consumer's can be taken over. A record call
+// is a claim that also stores its result.
 
 type phase uint8
 
@@ -20,12 +22,12 @@ const (
 type keyState struct {
 	phase     phase
 	attempt   string // of the latest grant
-	takeover  string
-	number    uint32
-	fence     int64 // of the latest grant; 0 if no response has shown it
-	floor     int64 // no later grant's fence is at or below it
-	body      string
-	expiredAt int64 // the earliest time at which the clock can have passed the lease
+	takeover  string // why the previous attempt lost the key
+	number    uint32 // of grants so far
+	fence     int64  // of the latest grant; 0 if no response has shown it
+	floor     int64  // no later grant's fence is at or below it
+	body      string // the stored result
+	expiredAt int64  // the earliest time at which the clock can have passed the lease
 }
 
 // name returns the state's name in the API.
@@ -70,6 +72,7 @@ type effect struct {
 	response reply
 }
 
+// step returns the states that can follow s if o got the reply r.
 func (s keyState) step(o op, r reply) []keyState {
 	if r.verdict == notApplied {
 		return []keyState{s}
@@ -177,6 +180,7 @@ func (s keyState) respond(o op, verdict string) effect {
 	return effect{s, reply{verdict: verdict, state: s.name(o.consumer)}}
 }
 
+// byHolder applies a completion, extension or release by the holder of the latest grant.
 func (s keyState) byHolder(o op) effect {
 	switch {
 	case o.kind == completeCall && s.phase == completed && s.body != abbreviate(o.body):

@@ -11,7 +11,9 @@ import (
 
 // The nemesis test injects random failovers, pauses and locks, and records them in a ledger together
 // with what the clients saw. This file checks that ledger. A run is a grant that a worker acted on. A
-// failover is lossy if the new primary lacks some commits, and a server then sets a restore mark.
+// failover is lossy if the new primary lacks some commits. A server then sets a restore mark, which
+// blocks the earlier events that may be lost. Once an operator accepts the mark, they get TOO_OLD. An
+// alias is another name of the consumer, from a rename.
 
 // violationClass names a broken guarantee. For a repeated effect, the class is its likely cause. The
 // checker chooses it after it has found the violation, so the class excuses nothing.
@@ -34,7 +36,7 @@ const (
 	unexpectedError    violationClass = "unexpected-error"
 )
 
-// revocationDelay is how long a server may take to apply a registry change.
+// revocationDelay is how long a server may take to learn that an API key was revoked.
 const revocationDelay = 5 * time.Second
 
 // check adds the violations that the recorded history shows.
@@ -135,6 +137,7 @@ func (l *faultLedger) cutOff(server int, p period) bool {
 		slices.ContainsFunc(l.failovers, func(f *failover) bool { return f.overlaps(p) })
 }
 
+// classify returns the likely cause of a forbidden second run.
 func (l *faultLedger) classify(e *eventHistory, earlier, later *grantedRun) violationClass {
 	between := period{earlier.started, later.started}
 	loss := l.lossBetween(between.from, between.until)

@@ -16,7 +16,8 @@ import (
 
 // This file injects the faults of the nemesis test, while workers keep handling events. A failover is
 // lossy if the new primary lacks some commits. A server must then set a restore mark, which refuses
-// earlier events.
+// earlier events. The registry is the part of the database that holds consumers and API keys, and
+// servers cache it by its revision number. An alias is another name of the consumer, from a rename.
 
 const noServer = -1
 
@@ -120,7 +121,7 @@ func (n *nemesis) perform(a action) {
 	}
 }
 
-// runningServer prefers another server in each round.
+// runningServer returns a server that is not paused. It alternates between rounds.
 func (n *nemesis) runningServer() int {
 	if n.round.paused != noServer {
 		return 1 - n.round.paused
@@ -201,6 +202,8 @@ func (n *nemesis) failOverLossily() {
 	n.ledger.marked(n.round.failover, n.operator().awaitOpenMark().GetMarkedAt().AsTime())
 }
 
+// prepareWitness checks that the running server has loaded this round's revocation and alias, and
+// then has it make a commit that the failover will lose.
 func (n *nemesis) prepareWitness(ctx context.Context) error {
 	server := n.runningServer()
 	if key := n.round.revoked; key != nil {
@@ -238,7 +241,9 @@ func (n *nemesis) awaitRecovery() {
 	}
 }
 
-// checkNoLossReported runs once all servers have granted, and so have checked the new primary.
+// checkNoLossReported requires that a lossless failover left no restore mark and no finding, which
+// is a problem report for operators. It runs once all servers have granted, and so have checked the
+// new primary.
 func (n *nemesis) checkNoLossReported(f *failover) {
 	if mark := n.operator().restoreMark(); mark.GetMarkedAt().AsTime().After(f.from) {
 		n.ledger.violate(falseLoss, "a lossless failover set the mark {%v}", mark)

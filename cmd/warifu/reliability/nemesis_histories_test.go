@@ -21,7 +21,8 @@ func (h plantedHistory) at(second int) time.Time {
 
 func (h plantedHistory) span(from, until int) period { return period{h.at(from), h.at(until)} }
 
-// effect adds a run on server 0. The result is valid until the next call.
+// effect adds a handler run with an effect on server 0. Its fencing token is its start time, and
+// takeover is why the previous attempt lost the event. The result is valid until the next call.
 func (h plantedHistory) effect(second int, takeover warifu.Takeover) *grantedRun {
 	h.ran(h.event, grantedRun{
 		request: request{name: firstName, sent: h.at(second)}, started: h.at(second), effect: true,
@@ -35,16 +36,19 @@ func (h plantedHistory) answer(second int, result string) {
 	h.answered(h.event, finalAnswer{request: request{sent: h.at(second)}, received: h.at(second), result: result, tooOld: result == ""})
 }
 
-// loseCompletion completes the event during a lag that begins at second 2. The failover is at second 4.
+// loseCompletion runs the event at second 1 and completes it at 3. Replication has stopped at 2, so
+// the failover at 4 loses the completion. At 6 a server sets a restore mark, which blocks earlier events.
 func (h plantedHistory) loseCompletion() {
 	h.answer(3, h.effect(1, warifu.NoTakeover).result())
 	h.failedOver(&failover{period: h.span(4, 5), lagSince: h.at(2), markedAt: h.at(6)})
 }
 
+// acceptMark has an operator accept the loss. Only from then on may lost events get TOO_OLD.
 func (h plantedHistory) acceptMark(second int) {
 	h.marks = append(h.marks, acceptedMark{from: h.at(second), horizon: h.at(6)})
 }
 
+// probe records whether server 0 accepted an API key that was revoked at second 0.
 func (h plantedHistory) probe(second int, accepted bool) {
 	h.probed(keyProbe{revoked: h.at(0), sent: h.at(second), accepted: accepted})
 }
@@ -52,6 +56,7 @@ func (h plantedHistory) probe(second int, accepted bool) {
 // The nemesis test records faults and responses in a ledger, and a checker then classifies the
 // violations. Each row plants a history, and names the one class that the checker must report.
 // A lease lasts 3 s, and a server may accept a revoked key for 5 s after it can reach the database.
+// The repeat classes are forbidden second effects, by their likely cause. A row without a class is legal.
 func TestNemesisCheckerClassifiesPlantedHistories(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -88,15 +93,15 @@ func TestNemesisCheckerClassifiesPlantedHistories(t *testing.T) {
 			h.unreachable(0, h.span(3, 8))
 			h.effect(9, warifu.NoTakeover)
 		}},
-		"a release lifts the mark": {want: repeatAfterRelease, plant: func(h plantedHistory) {
+		"a late release makes a lost event claimable": {want: repeatAfterRelease, plant: func(h plantedHistory) {
 			h.loseCompletion()
 			h.effect(9, warifu.AttemptReleased)
 		}},
-		"an alias is a separate consumer": {want: repeatUnderAlias, plant: func(h plantedHistory) {
+		"an event runs again under a new consumer name": {want: repeatUnderAlias, plant: func(h plantedHistory) {
 			h.answer(2, h.effect(1, warifu.NoTakeover).result())
 			h.effect(3, warifu.NoTakeover).name = "alias"
 		}},
-		"a fence goes back": {want: fenceOrder, plant: func(h plantedHistory) {
+		"a fencing token decreases": {want: fenceOrder, plant: func(h plantedHistory) {
 			h.effect(2, warifu.NoTakeover).effect = false
 			h.effect(3, warifu.AttemptReleased).grant.Fence = 1
 		}},
@@ -114,7 +119,7 @@ func TestNemesisCheckerClassifiesPlantedHistories(t *testing.T) {
 			h.acceptMark(9)
 			h.answer(8, "")
 		}},
-		"a replicated event is too old": {want: wrongTooOld, plant: func(h plantedHistory) {
+		"an event that was not lost is too old": {want: wrongTooOld, plant: func(h plantedHistory) {
 			h.answer(1, h.effect(1, warifu.NoTakeover).result())
 			h.failedOver(&failover{period: h.span(4, 5), lagSince: h.at(2)})
 			h.acceptMark(7)
@@ -128,7 +133,7 @@ func TestNemesisCheckerClassifiesPlantedHistories(t *testing.T) {
 			h.unreachable(0, h.span(1, 8))
 			h.probe(14, true)
 		}},
-		"a paused server gives a mismatch": {want: unexpectedError, plant: func(h plantedHistory) {
+		"a paused server returns an unexpected error": {want: unexpectedError, plant: func(h plantedHistory) {
 			h.unreachable(0, h.span(1, 8))
 			h.failed(failedDelivery{period: h.span(2, 9), err: warifu.ErrMismatch})
 		}},

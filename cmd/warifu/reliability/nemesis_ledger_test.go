@@ -22,11 +22,12 @@ func (p period) overlaps(q period) bool { return !p.from.After(q.until) && !q.fr
 type failover struct {
 	period
 	lagSince time.Time // earlier commits survive; zero if all do
-	markedAt time.Time
+	markedAt time.Time // when a server detected the loss
 }
 
 func (f *failover) lossy() bool { return !f.lagSince.IsZero() }
 
+// heldLock is a database lock that the test held.
 type heldLock struct {
 	period
 	// blocksRecovery is set for a table lock after a failover. A server loads nothing from a new
@@ -34,7 +35,8 @@ type heldLock struct {
 	blocksRecovery bool
 }
 
-// acceptedMark allows TOO_OLD, from the given time on, for events up to its horizon.
+// acceptedMark records that an operator accepted the loss of commits in a failover. From that time
+// on, servers may refuse events that were created up to the horizon as TOO_OLD.
 type acceptedMark struct{ from, horizon time.Time }
 
 // request describes one delivery of an event.

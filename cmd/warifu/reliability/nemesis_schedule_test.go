@@ -7,7 +7,9 @@ import (
 	"time"
 )
 
-// This file draws the random fault schedules of the nemesis test.
+// This file draws the random fault schedules of the nemesis test, which runs servers on a primary
+// and a standby database. The registry is the part of the database that holds consumers and API keys.
+// "The next name" is the name that the round's rename gives to the consumer.
 
 // action is one thing that the nemesis does.
 type action string
@@ -52,6 +54,7 @@ func drawSchedules(rng *rand.Rand, rounds int) (all []schedule) {
 	return all[:rounds]
 }
 
+// drawSchedule adds a random pause, lock, rename and key revocation around the given failover.
 func drawSchedule(rng *rand.Rand, failover action) schedule {
 	var s schedule
 	// add appends an action between least and most seconds after from, and returns its time.

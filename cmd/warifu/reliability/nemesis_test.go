@@ -18,7 +18,8 @@ import (
 const (
 	// quickNemesisSeed draws the schedules, except in a soak run.
 	quickNemesisSeed = 5928
-	// drainTime allows for the minute that a blocked holder gets, and for the last deliveries.
+	// drainTime allows for the last deliveries, and for the extra minute that a lease holder gets
+	// after a database lock has blocked it.
 	drainTime = 2 * waitTimeout
 	// examplesMax bounds the violations of one class that are printed.
 	examplesMax = 3
@@ -73,9 +74,10 @@ func nemesisRandom(t *testing.T) *rand.Rand {
 
 func newNemesis(t *testing.T, rng *rand.Rand, rounds int) *nemesis {
 	t.Helper()
+	// The servers use no connection pooler, and block the events that a failover may have lost.
 	inst := newReplicatedInstallation(t, false, "mark", func(h *host) {
 		if rng.IntN(4) == 0 {
-			h.set("filter", `"off"`)
+			h.set("filter", `"off"`) // the Bloom filter
 		}
 	})
 	inst.change("consumers", "put", firstName, "--tenant", "acme", "--result-bytes-max", strconv.Itoa(resultLimit))

@@ -19,7 +19,7 @@ import (
 )
 
 // Workers stay busy through a rolling upgrade, a password rotation, a scale-out and a frozen
-// server. Every event must take effect exactly once.
+// server. Every event must take effect exactly once, which effectLedger.deliver checks.
 func TestRollingUpgradeAndOperationsBehindHAProxyRunEachEventOnce(t *testing.T) {
 	t.Parallel()
 	old := mustBuild(t, latestRelease)
@@ -47,6 +47,7 @@ func TestRollingUpgradeAndOperationsBehindHAProxyRunEachEventOnce(t *testing.T) 
 	defer ledger.stop()
 	ledger.awaitTraffic("the start", initial...)
 
+	// Migrate the schema, and upgrade the servers one by one.
 	db.migrate(currentProgram)
 	for _, s := range initial {
 		s.process.mustStop()

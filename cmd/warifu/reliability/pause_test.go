@@ -65,8 +65,8 @@ func (p *pausedCase) requireReplay(attempt uint32, body string, effects int) {
 	p.checkStock()
 }
 
-// The second worker takes over, and its result stays. A lease cannot undo the first worker's
-// effect, so there are two.
+// Under the policy REGRANT, the second worker takes over, and its result stays. A lease cannot undo
+// the first worker's effect, so there are two, which leave 100 - 2×3 items.
 func TestPausedWorkerIsStaleAfterATakeoverUnderRegrant(t *testing.T) {
 	t.Parallel()
 	p := pausePastLease(t, regrantConsumer)
@@ -83,7 +83,7 @@ func TestPausedWorkerIsStaleAfterATakeoverUnderRegrant(t *testing.T) {
 	p.requireReplay(2, "took 3, left 94, attempt 2", 2)
 }
 
-// HOLD allows no takeover, so the event is in doubt until the first worker completes.
+// The policy HOLD allows no takeover, so claims get IN_DOUBT until the first worker completes.
 func TestPausedWorkersLateCompletionResolvesDoubtUnderHold(t *testing.T) {
 	t.Parallel()
 	p := pausePastLease(t, holdConsumer)

@@ -33,6 +33,7 @@ func TestAdminChangesReachEveryServer(t *testing.T) {
 	otherLoad, load := startLoad("orders", otherTenant), startLoad("orders", atFirst, atSecond)
 	load.awaitProgress(t)
 	checkPolicyChange(t, inst, atFirst, atSecond)
+	// Rotate the key under load, and switch the load to the new one.
 	second := inst.issueKey("rotate", first.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	probe := servers[1].clientWithKey(newKeyRef(second.Secret))
 	poll.Eventually(t, "the key after a rotation works", func() bool {

@@ -37,6 +37,7 @@ func checkOperatorWorkflow(t *testing.T, inst *installation) {
 	acme := server.clientWithKey(newKeyRef(acmeKey.Secret))
 	globex := server.clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", "globex", "--scope", "claim,read").Secret))
 
+	// Each tenant sees its own policy.
 	for consumer, client := range map[string]*tenantClient{"orders.eu": acme, "payments": globex} {
 		want := warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
 		if client == globex {
@@ -51,6 +52,7 @@ func checkOperatorWorkflow(t *testing.T, inst *installation) {
 		t.Errorf("claim outside the key's consumer prefix: %v, want PermissionDenied", err)
 	}
 
+	// Rotate acme's key under load, and then revoke the old one.
 	acmeLoad, globexLoad := startLoad("orders.eu", acme), startLoad("payments", globex)
 	acmeLoad.awaitProgress(t)
 	globexLoad.awaitProgress(t)
@@ -129,6 +131,7 @@ func checkAuditLog(t *testing.T, inst *installation, key string, secrets []strin
 		if e.Reason != "a test" || e.Actor == "" || e.RequestID == "" || e.At.IsZero() {
 			t.Errorf("audit entry = %+v, want a reason, an actor, a request ID and a time", e)
 		}
+		// The revocation and the rotation must name the old key.
 		if strings.HasPrefix(e.Action, "key.re") && e.Target != key {
 			t.Errorf("%s has the target %s, want %s", e.Action, e.Target, key)
 		}

@@ -96,9 +96,10 @@ type unprotectedRuns struct {
 	runs map[string]string // attempts by event
 }
 
-// During an outage, a FAIL_OPEN consumer gets UNPROTECTED. The server journals each such run
-// before it responds, so a kill loses none. A FAIL_CLOSED consumer gets Unavailable with a retry
-// delay, and so does a FAIL_OPEN one once the journal is full. Grants resume when the store is back.
+// During an outage, a FAIL_OPEN consumer gets UNPROTECTED, which lets it run without deduplication.
+// The server writes each such run to its journal, a local log, before it responds, so a kill loses
+// none. A FAIL_CLOSED consumer gets Unavailable with a retry delay, and so does a FAIL_OPEN one once
+// the journal is full. Grants resume when the store is back.
 func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	t.Parallel()
 	c := newDatabase(t)
@@ -111,6 +112,7 @@ func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 		grantedEarlier = o
 		return err == nil
 	})
+	// First outage: each consumer follows its policy.
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -133,6 +135,7 @@ func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	client.awaitProtection(t) // without a restart
+	// Second outage: the server is killed, and its journal must have every run.
 	if err := c.database.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -140,6 +143,7 @@ func TestStoreOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	server.mustKill()
 	answered.requireInJournal(t, h.journalDir())
 
+	// Third outage, after a restart: the journal fills up.
 	if err := c.database.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -28,8 +28,8 @@ const (
 )
 
 // The server runs in this process, on a simulated disk and clock. Each round has one fault.
-// A power cut keeps a random part of the unsynced bytes. A clock jump expires all leases,
-// which allows takeovers under REGRANT and puts events in doubt under HOLD.
+// A power cut keeps a random part of the unsynced bytes. A clock jump expires all leases. One
+// consumer then allows takeovers (REGRANT), and the other refuses them with IN_DOUBT (HOLD).
 func TestHistoryIsLinearizableAcrossPowerCutsAndLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	clients := newRandomClients(t)

@@ -110,6 +110,7 @@ func (el *eventLog) countOutcomes(counts map[string]int) {
 	case el.inDoubt > 0:
 		counts["in doubt"]++
 	}
+	// Each event is delivered copiesPerEvent times, so any further try is a retry.
 	if el.tries == copiesPerEvent {
 		counts["completed without a retry"]++
 	} else if len(el.accepted) > 0 {

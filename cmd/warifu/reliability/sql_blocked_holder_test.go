@@ -27,7 +27,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
 	const (
 		lease     = 4 * time.Second
-		overLimit = 300 << 10
+		overLimit = 300 << 10 // more than the default limit of a stored result
 	)
 	for name, lock := range map[string]string{"table": tableLock, "rows": rowLocks} {
 		t.Run(name, func(t *testing.T) {
@@ -57,6 +57,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 				}
 			}
 
+			// During the lock, the holders' extension and completions fail, and their leases expire.
 			unlock := holdLock(t, inst.store, lock)
 			for _, h := range holders {
 				if h.extends {
@@ -79,6 +80,7 @@ func TestLockThatOutlastsALeaseRepeatsNoEvent(t *testing.T) {
 			}
 			unlock()
 
+			// After the lock, each holder must still be able to complete.
 			for _, h := range holders {
 				for range 5 { // the first may still meet the lock, or the end of the lease
 					if res, _ := otherServer.Claim(ctx, h.event.newClaim()); res.GetDecision() == warifuv1.Decision_DECISION_GRANTED {

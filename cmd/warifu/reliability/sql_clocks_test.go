@@ -42,6 +42,7 @@ func TestServerClockSkewDoesNotAffectLeases(t *testing.T) {
 	workers := startWorkerPool(t, forkRandom(clients.rng), c.replicas)
 	defer workers.drain()
 	for range soakScaled(clockRounds) {
+		// checkLeaseTiming runs in the middle of each round, in place of a fault.
 		clients.runRound(clockSends, func() { c.checkLeaseTiming(clients.rng) })
 	}
 	clients.runUntilSeen(commonResponses, noFault)

@@ -39,8 +39,9 @@ const (
 // that the write was committed.
 var roundTripFaults = []mitm.Fault{
 	{Kind: mitm.Refuse, Code: "40001"}, {Kind: mitm.DropBefore}, {Kind: mitm.DropAfter}, {Kind: mitm.DropMidRow},
-	// Supported databases never return 40001 for a committed write. The store's own fault
-	// tests cover that case, without concurrent clients.
+	// 40001 is a serialization failure, and 40003 an unknown outcome. Supported databases never
+	// return 40001 for a committed write. The store's own fault tests cover that case, without
+	// concurrent clients.
 	{Kind: mitm.Lose, Code: "40003"}, {Kind: mitm.LoseAtSync, Code: "40003"},
 }
 

@@ -164,6 +164,7 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 			t.Parallel()
 			inst := newReplicatedInstallation(t, pooled, "mark")
 			noError(t, inst.primary.RequireStandby(t.Context()))
+			// `warifu doctor` checks the database's setup, and must pass before and after the failover.
 			inst.run("doctor", "--store", inst.store)
 
 			const workers = 8
@@ -196,6 +197,7 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 			stop.Store(true)
 			load.Wait()
 
+			// Every acknowledged completion must be replayed with its result.
 			for event, result := range acks.results.Range {
 				acks.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
 			}
@@ -210,13 +212,15 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 	}
 }
 
-// The standby misses 50 completions and a key revocation, and is then promoted. Under the policy
-// "mark", the lost events must also be refused until an operator accepts the loss.
+// The standby misses 50 completions and a key revocation, and is then promoted. The servers must raise
+// a finding, which is a problem report for operators. Under the policy "mark", the lost events must
+// also be refused until an operator accepts the loss.
 func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []string{"alert", "mark"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
+			// The "mark" case also goes through PgBouncer.
 			inst := newReplicatedInstallation(t, policy == "mark", policy)
 			leaked := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
 			revoked := inst.clientsWith(leaked)

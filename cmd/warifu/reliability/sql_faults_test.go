@@ -56,7 +56,8 @@ func (r *replicatedInstallation) promote() {
 	r.primary, r.standby = r.standby, r.primary
 }
 
-// revision returns the registry's revision on the current primary.
+// revision returns the number that the current primary raises with each change to the registry,
+// which holds tenants, consumers and API keys.
 func (r *replicatedInstallation) revision() (revision int64) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()

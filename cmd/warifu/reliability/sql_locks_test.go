@@ -9,6 +9,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// Another database session locks a row of the tenant acme. Calls on that key must get OVERLOADED, even
+// under FAIL_OPEN, because a lock is no outage. The other tenant's calls must keep succeeding.
 func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 	t.Parallel()
 	inst := newInstallation(t, newDatabase(t).url, 1)

@@ -14,7 +14,11 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// acceptSkew is the skew allowance of an accepted mark. All processes share one clock.
+// After a database has lost commits, a server sets a restore mark, which blocks earlier events. The
+// mark is open until an operator accepts the loss. The registry holds tenants, consumers and API keys.
+
+// acceptSkew is the margin that an accepted mark adds for clock differences. It is small, because all
+// processes share one clock.
 const acceptSkew = 100 * time.Millisecond
 
 // operator administers the tenant acme through one server.
@@ -109,7 +113,7 @@ func isOpen(mark *warifuv1.Restore) bool {
 	return mark.GetState() == warifuv1.RestoreState_RESTORE_STATE_OPEN
 }
 
-// lossFindings returns the history_lost findings.
+// lossFindings returns the problem reports that servers have raised about lost commits.
 func (o *operator) lossFindings() (findings []*warifuv1.Finding) {
 	o.t.Helper()
 	o.eventually("the findings", func(ctx context.Context) error {

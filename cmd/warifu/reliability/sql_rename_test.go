@@ -6,13 +6,15 @@ import (
 )
 
 // A rename makes the new name an alias of the consumer. If a failover lost the alias, "sales" would
-// be a new consumer with no records, and completed events would run again.
+// be a new consumer with no records, and completed events would run again. After a failover that loses
+// commits, a server sets a restore mark, which refuses earlier events as RESTORED until an operator
+// accepts the loss.
 func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
 	inst := newReplicatedInstallation(t, false, "mark")
 	admin := inst.operatorAt(inst.servers[0])
 	admin.change("consumers", "put", "orders", "--tenant", "acme")
-	// An accepted mark does not cover an undated event, so only its record protects it.
+	// An accepted mark does not cover an event without an event time, so only its record protects it.
 	undated, dated := testEvent{consumer: "orders", id: "undated"}, datedEvent("dated")
 	inst.clients[0].mustRun(undated)
 	inst.clients[0].mustRun(dated)
@@ -22,8 +24,8 @@ func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 			client.wantDecision(when, dated.as("sales"), want...)
 		}
 	}
-	inst.startLag()
-	for range 8 { // the revision then goes back, so that the servers reload at once
+	inst.startLag() // the standby misses all later commits
+	for range 8 {   // losing these lowers the settings' revision, so the servers reload at once
 		admin.changeRegistry()
 	}
 	admin.change("consumers", "rename", "orders", "sales", "--tenant", "acme")

@@ -13,7 +13,9 @@ import (
 )
 
 // After a failover that loses commits, a server sets a restore mark. Claims of earlier events then
-// get RESTORED, and TOO_OLD once an operator accepts the loss.
+// get RESTORED, and TOO_OLD once an operator accepts the loss. An operator can instead withdraw the
+// mark. The tests turn marks on with the setting "mark". After startLag, the standby misses every
+// commit, and promote then makes it the primary.
 //
 // Here the failover loses two completions. The claims that wait for those events must not take
 // over when the leases expire.
@@ -22,6 +24,7 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 	// The lease ends after the servers have recovered, so that no outage ends a wait early.
 	const lease = 12 * time.Second
 	for _, filter := range []string{"on", "off"} {
+		// The Bloom filter changes how a server reads a key, so both ways are tested.
 		t.Run("filter "+filter, func(t *testing.T) {
 			t.Parallel()
 			inst := newReplicatedInstallation(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })

@@ -10,7 +10,8 @@ import (
 )
 
 // pg_restore rolls the database back past ten completions, while the server is running or stopped.
-// The server must set a restore mark, which refuses those events as RESTORED, and doctor must fail.
+// The server must set a restore mark, which refuses those events as RESTORED. The diagnostic command
+// `warifu doctor` must fail and point to a runbook.
 func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 	t.Parallel()
 	for name, stopped := range map[string]bool{"running": false, "stopped": true} {
@@ -31,7 +32,7 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
 			for range 10 {
-				acks.process(t.Context())
+				acks.process(t.Context()) // claims and completes a new event
 			}
 			if stopped {
 				server.Kill()
@@ -47,7 +48,7 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 				wantDoctorFails()
 				acks.clients[0] = h.start().clientWithKey(key)
 			}
-			acks.wantRestored()
+			acks.wantRestored() // redelivers the ten events
 			wantDoctorFails()
 		})
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// A server reloads the registry when its revision number changes. A failover that loses commits
-// rolls that number back, so later changes can reach the same number with different contents.
+// The registry is the part of the database that holds tenants, API keys and the restore mark. A server
+// reloads it when its revision number changes. A failover that loses commits rolls that number back, so
+// later changes can reach the same number with different contents.
 
 // failOverDuringPause loses registry changes that the second server has cached, while that server is
 // paused. It calls onNewPrimary, and resumes the server when the registry is back at the cached revision.
@@ -73,7 +74,7 @@ func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 	defer cancel()
 	refused := func() bool { return connect.CodeOf(key.use(t.Context(), 1)) == connect.CodeUnauthenticated }
 	if poll.UntilTrue(ctx, refused) != nil && !refused() {
-		t.Errorf("the server accepts the revoked key %v after it was resumed", revocationDelay)
+		t.Errorf("the resumed server still accepts the revoked key after %v", revocationDelay)
 	}
 }
 

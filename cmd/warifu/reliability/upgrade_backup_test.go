@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// The backup's tenants, keys, audit log and encrypted results must all survive.
+// The backup's tenants, keys, audit log and encrypted results must all survive. exercise makes admin
+// changes and stores results, and then checks that all earlier keys work and all earlier results replay.
 func TestUpgradeRestoresABackupOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, sinceFirstRelease, checkBackupRestores)
@@ -28,6 +29,7 @@ func checkBackupRestores(t *testing.T, old *version) { //nolint:thelper // a sub
 	h.program = currentProgram
 	inst.servers[0] = h.start()
 	inst.requireReplays([]string{currentProgram})
+	// A restored store refuses earlier events until an operator accepts that some may be lost.
 	inst.cli(currentProgram, inst.servers[0], inst.adminKeyFile).run("restore", "accept", "--reason", "upgrade", "--yes")
 	inst.exercise(currentProgram)
 }

@@ -17,12 +17,13 @@ func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 
 func checkCopyLocksOutRelease(t *testing.T, old *version) { //nolint:thelper // a subtest
 	home := t.TempDir()
-	released, current := terminal{t, old.program, nil, home}, terminal{t, currentProgram, nil, home}
-	// reason is part of the first release's error, which sees only an invalid format or schema version.
+	released, current := terminal{t: t, program: old.program, home: home}, terminal{t: t, program: currentProgram, home: home}
+	// The source of a copy gets a negative format or schema version. The first release fails with an
+	// error that contains reason.
 	wantRefusal := func(reason string, args ...string) {
 		t.Helper()
 		if old.commit != firstRelease {
-			reason = "warifu store copy" // later versions recognize the marker
+			reason = "warifu store copy" // later versions name the cause
 		}
 		released.mustFail(reason, args...)
 	}
@@ -36,6 +37,7 @@ func checkCopyLocksOutRelease(t *testing.T, old *version) { //nolint:thelper // 
 	wantRefusal("format -", append(serve, "pebble:first")...)
 	wantRefusal("lease", "migrate", "up", "--store", database)
 	wantRefusal("version -", append(serve, database)...)
+	// A backup that verifies shows that the current version can read the last copy.
 	current.run("backup", "backup", "--data", "last")
 	current.run("backups", "verify", "backup")
 }

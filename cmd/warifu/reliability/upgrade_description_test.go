@@ -14,8 +14,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// The released server shares a database with the current one. It must read and extend the history
-// of a described claim.
+// A claim can have a description, such as the operation that it guards. A released server shares a
+// database with the current one. They grant one event in turn, and each must show every attempt in the
+// event's history.
 func TestUpgradeKeepsTheHistoryOfDescribedClaims(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, sinceProxy, checkDescribedClaimHistory)

@@ -11,7 +11,8 @@ import (
 // exitPrecondition is the exit code of a change that the server's state does not allow.
 const exitPrecondition = 9
 
-// aliasBindingAndWebhook returns the commands that store what servers before 0.1.0 cannot read.
+// aliasBindingAndWebhook returns the commands that store what servers before 0.1.0 cannot read: an
+// alias (a second name of a consumer), a binding of a user group to a scope, and a webhook.
 func (inst *upgradeFixture) aliasBindingAndWebhook() [][]string {
 	return [][]string{
 		{"consumers", "rename", "orders", "sales"},
@@ -71,6 +72,7 @@ func TestUpgradeRefusesWhatAReleaseWouldMisread(t *testing.T) {
 	database.migrate(currentProgram)
 	inst := newUpgradeFixture(t, newInstallation(t, database.url, upgradeServers), old)
 	operator := func() terminal { return inst.cli(currentProgram, inst.servers[0], inst.adminKeyFile) }
+	// `warifu once` runs a command once per event, and replays its output afterwards.
 	once := func(server int, consumer, text string) (string, error) {
 		out, _, err := inst.cli(old.program, inst.servers[server], "acme.key").try("", "once", "--consumer", consumer, "--event-id", "e", "--", "echo", text)
 		return string(out), err
@@ -96,6 +98,7 @@ func TestUpgradeRefusesWhatAReleaseWouldMisread(t *testing.T) {
 		t.Errorf("under the new name, once printed %q, %v; want the stored result", got, err)
 	}
 
+	// Roll server 1 back.
 	before := operator().run("export")
 	inst.replace(1, old.program)
 	if got, err := once(1, "orders", "third"); got != "first\n" {
@@ -108,6 +111,7 @@ func TestUpgradeRefusesWhatAReleaseWouldMisread(t *testing.T) {
 	if _, _, err := released.try("", "consumers", "put", "sales", "--tenant", "acme", "--reason", "a test", "--yes"); err == nil {
 		t.Error("the released server replaced the alias with a consumer")
 	}
+	// These make the released server rewrite the tenant.
 	released.change("tenants", "suspend", "acme")
 	released.change("tenants", "resume", "acme")
 	if after := operator().run("export"); string(after) != string(before) {

@@ -18,13 +18,13 @@ func TestUpgradeFilterCoversTheWritesOfARelease(t *testing.T) {
 		inst := newUpgradeFixture(t, newInstallation(t, "", 1), old)
 		stored := 0
 		for round := range 2 {
-			inst.exercise(old.program)
+			inst.exercise(old.program) // stores new events
 			inst.servers[0].mustKill()
 			records := reclaimAll(t, inst.hosts[0].dataDir(), fmt.Sprint("round-", round))
 			if records <= stored {
 				t.Fatalf("the store has %d records after the release ran, want more than %d", records, stored)
 			}
-			stored = records + 1
+			stored = records + 1 // reclaimAll has added one
 			inst.servers[0] = inst.hosts[0].start()
 		}
 		inst.exercise(old.program)

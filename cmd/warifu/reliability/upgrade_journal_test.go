@@ -8,7 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The released server journals three unprotected runs during a database outage, and is killed.
+// During a database outage, the released server lets three events run without deduplication, writes them
+// to its local journal, and is killed. The current version must list the same runs, and must reconcile
+// them with the database (`journal settle`). No client reported an outcome, so all three are unknown.
 func TestUpgradeReadsAndReconcilesTheJournalOfARelease(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, sinceFirstRelease, checkReleasedJournal)

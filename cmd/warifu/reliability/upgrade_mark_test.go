@@ -27,6 +27,7 @@ func TestUpgradeSharesProvisionalMarksWithARelease(t *testing.T) {
 			setter, reader := servers[1].clientWithKey(key), servers[0].clientWithKey(key)
 			awaitGrants([]*tenantClient{setter, reader})
 
+			// Restore a dump that lacks one completed event. wantRestored redelivers that event.
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
 			acks := &ackLedger{t: t, clients: []*tenantClient{setter}}

@@ -152,7 +152,7 @@ func (inst *upgradeFixture) changeAndVerify(own, other terminal) {
 	}
 	const declaredObjects = 3 // a tenant and its consumers
 	apply(own, declaredObjects)
-	apply(other, 0)
+	apply(other, 0) // the other version finds nothing left to change
 	inst.requirePolicy(lease)
 	k := own.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
 	if len(inst.keys) > 0 { // the other version rotates the previous key
@@ -161,6 +161,7 @@ func (inst *upgradeFixture) changeAndVerify(own, other terminal) {
 	}
 	inst.keys = append(inst.keys, k)
 	entries := bytes.Count(other.run("audit", "list", "--tenant", "acme", "-o", "json", "--limit", "1000"), []byte(`"a test"`))
+	// Each round has changed at least the policy and one key.
 	if least := 2 * (inst.round + 1); entries < least {
 		inst.t.Errorf("round %d: the audit log has %d entries, want at least %d", inst.round, entries, least)
 	}

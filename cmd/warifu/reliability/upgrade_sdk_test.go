@@ -9,6 +9,8 @@ import (
 
 // The test builds testdata/app against the release and against the working tree. The app's
 // handlers put a marker in their results, so "new" in a replay means that a handler ran again.
+// The inbox and outbox are tables in the app's own database. The journal is the SDK's local log of
+// the handlers that ran during an outage.
 func TestUpgradedSDKReadsWhatTheReleasedSDKStored(t *testing.T) {
 	t.Parallel()
 	mustBuild(t, latestRelease) // skips the test outside its tier
@@ -104,6 +106,6 @@ func runApp(t *testing.T, app, command, marker string, args ...string) string {
 func mustEqual(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want || want == "" {
-		t.Errorf("after the upgrade the app prints\n%s\nwant\n%s", got, want)
+		t.Errorf("output =\n%s\nwant it to be nonempty and the same as before the upgrade:\n%s", got, want)
 	}
 }

@@ -12,8 +12,9 @@ func startWithMetrics(h *host) *process {
 	return h.start()
 }
 
-// Released Go clients open streams with an older kind of HTTP upgrade, which only the shipped HAProxy
-// and nginx configurations forward.
+// A stream is a long-lived connection that carries many calls. Released Go clients open streams with an
+// older kind of HTTP upgrade, which only the shipped HAProxy and nginx configurations forward. Behind the
+// other balancers, they must still handle their events over plain HTTP.
 func TestUpgradeKeepsTheStreamsOfReleasedClients(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, []string{schema7Commit, latestRelease}, func(t *testing.T, old *version) { //nolint:thelper // a subtest
@@ -50,7 +51,7 @@ func TestUpgradedClientsUseHTTPWithAReleasedServer(t *testing.T) {
 			t.Parallel()
 			h := newHost(t)
 			h.program = old.program
-			proxy := startCountingProxy(t, h.start(), 0)
+			proxy := startCountingProxy(t, h.start(), 0) // 0: it refuses no upgrade
 			traffic := startTraffic(t, commands[sdk], "http://"+proxy.address, h.key, "default")
 			traffic.await(600)
 			traffic.finish()

@@ -114,7 +114,8 @@ func (hook *webhookFixture) awaitShown(text string) {
 	})
 }
 
-// putInDoubt returns the ID of a new event whose lease is about to expire. That sends a message.
+// putInDoubt claims a new event with a lease of a second, and returns its ID. When the lease expires
+// without a completion, the server sends a webhook message about the event.
 func (hook *webhookFixture) putInDoubt() string {
 	hook.t.Helper()
 	req := &warifuv1.ClaimRequest{Consumer: "pay", EventId: uuid.NewString(), AttemptId: uuid.NewString(), Lease: durationpb.New(time.Second)}
@@ -226,7 +227,7 @@ func TestEmbeddedStoreEncryptsWebhookSecretsAndCopiesThem(t *testing.T) {
 		t.Fatalf("without a key, the files have %d plaintext secrets, want 3", n)
 	}
 	h.set("seal_key_files", hook.keyFiles("k"))
-	hook.killAndStart(0, currentProgram) // its heartbeat stays, and reports no key
+	hook.killAndStart(0, currentProgram) // the killed process, which had no key, is still listed as a server
 	hook.awaitShown("encrypted at rest yes")
 	poll.Eventually(t, "the secrets to leave the files", func() bool { return hook.plaintextSecrets(filesIn(t, h.dataDir())) == 0 })
 

@@ -21,8 +21,8 @@ import (
 type opKind uint8
 
 const (
-	claimCall opKind = iota
-	recordCall
+	claimCall  opKind = iota
+	recordCall        // a claim that also stores its result
 	completeCall
 	extendCall
 	releaseCall
@@ -59,11 +59,11 @@ type reply struct {
 	verdict  string // decision, status, state of a lookup, ATTEMPT_ENDED, or one of the above
 	state    string // complete, extend, release: the state after the call
 	attempt  string
-	takeover string
-	number   uint32
+	takeover string // why the previous attempt lost the key
+	number   uint32 // of the attempt
 	fence    int64
-	recorded bool
-	own      bool
+	recorded bool   // the claim also stored its result
+	own      bool   // the duplicate's result is from the caller's own attempt
 	body     string // shortened
 }
 

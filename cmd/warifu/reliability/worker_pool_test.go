@@ -17,7 +17,8 @@ import (
 const (
 	poolWorkers = 6
 	// copiesPerEvent is how many copies of each event are queued. Each copy is redelivered
-	// until it is accepted or in doubt.
+	// until it is accepted or in doubt. An event of holdConsumer is in doubt once a lease has
+	// expired (policy HOLD), while regrantConsumer allows a takeover (policy REGRANT).
 	copiesPerEvent = 3
 	// deliveriesMax bounds the deliveries of one event, so that a blocked event fails the test.
 	deliveriesMax = 300

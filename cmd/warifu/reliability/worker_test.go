@@ -27,7 +27,7 @@ import (
 type workerConfig struct {
 	URL, Key        string
 	Consumer, Event string
-	Take            int
+	Take            int // how many items the handler takes from Stock
 	Lease, Wait     time.Duration
 	Stock           stock
 	DieAt           string // one of the crash points below
