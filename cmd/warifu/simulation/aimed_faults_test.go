@@ -10,7 +10,8 @@ import (
 )
 
 // A fault at a random time rarely hits a step that takes a millisecond. The faults in this file wait
-// for such a step: the copy of a message to another queue, a worker's drain, or a disk write.
+// for such a step: the copy of a message to another queue, a worker's drain (its graceful shutdown),
+// or a disk write. beginFault and set each return the function that ends their effect.
 
 const (
 	aimedFaults = 6

@@ -22,8 +22,8 @@ const (
 // queueService is the service that has the application's faults.
 func (p *plan) queueService() *service { return p.services[0] }
 
-// addPrologue adds a hanging message with 20 more behind its order key, and 20 poison messages. The 20
-// healthy events that follow must still be handled promptly.
+// addPrologue adds a hanging message with 20 more behind its order key, and 20 poison messages. Messages
+// with one order key run one at a time. The 20 healthy events that follow must still be handled promptly.
 func (p *plan) addPrologue() {
 	at := time.Minute
 	p.addFailing(at, 1, hangs, 1, "stuck")
@@ -35,7 +35,8 @@ func (p *plan) addPrologue() {
 	}
 }
 
-// addFailing adds events whose first runs fail in the given way. key is their order key, if any.
+// addFailing adds events whose first runs fail in the given way, the given number of times. With no
+// failure they are healthy. key is their order key, if any.
 func (p *plan) addFailing(at time.Duration, events int, how failure, times int, key string) {
 	for range events {
 		e := p.addEvent(p.queueService(), at+p.upTo(time.Second))
@@ -47,19 +48,20 @@ func (p *plan) addFailing(at time.Duration, events int, how failure, times int, 
 func (p *plan) addBadMessages(at time.Duration) {
 	key := fmt.Sprint("bad", len(p.events))
 	switch p.IntN(4) {
-	case 0:
+	case 0: // poison messages
 		p.addFailing(at, 6, failsBeforeEffect, alwaysFails, "")
-	case 1:
+	case 1: // a poison message, with healthy ones behind its order key
 		p.addFailing(at, 1, failsBeforeEffect, alwaysFails, key)
 		p.addFailing(at+time.Second, 20, "", 0, key)
-	case 2:
+	case 2: // handlers that hang once or twice
 		p.addFailing(at, 2, hangs, pick(p.random, 1, 2), "")
-	case 3:
+	case 3: // a message that kills its worker, among healthy ones
 		p.addFailing(at, 1, killsAfterEffect, alwaysFails, "")
 		p.addFailing(at, 6, "", 0, "")
 	}
 }
 
+// failDatabase takes down the handlers' own database, which does not affect Warifu.
 func failDatabase(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
 	defer f.databaseDown.set()()
@@ -76,6 +78,7 @@ func deployWrongID(ctx context.Context, f fault) {
 	f.restart(ctx, workers, false)
 }
 
+// crashRepeatedly crashes the queue's workers each time the broker has redelivered their messages.
 func crashRepeatedly(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()
 	for range 6 {

@@ -28,7 +28,7 @@ type queue string
 
 const (
 	source  queue = "source"
-	parking queue = "parking"
+	parking queue = "parking" // has the messages that a worker set aside to retry later
 	// replayable has the dead letters that a wrong ID source caused. Other dead letters are final.
 	replayable queue = "dead letters"
 )
@@ -165,6 +165,7 @@ func (s session) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 	return nil
 }
 
+// take delivers up to limit visible messages. It also returns when the next hidden one becomes visible.
 func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Duration, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,6 +204,7 @@ type receipt struct {
 func (r receipt) KeepAlive(context.Context) error { return r.hide(ackTimeout) }
 func (r receipt) Release(context.Context) error   { return r.hide(0) }
 
+// hide makes the message invisible for d, unless it has been delivered again since.
 func (r receipt) hide(d time.Duration) error {
 	return r.call(func() {
 		if r.delivery == r.m.deliveries {
@@ -221,6 +223,7 @@ func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 	return r.call(func() { r.remove(r.m) })
 }
 
+// Forward copies the message to the parking queue or to the dead letters.
 func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
 	copied := &message{Message: r.m.Message, event: r.m.event, queue: parking}
 	copied.Headers = maps.Clone(copied.Headers)

@@ -26,7 +26,7 @@ type link struct {
 
 	sync.Mutex
 	changed       sync.Cond
-	reset, silent bool
+	reset, silent bool // a silent link delivers nothing, and reports no error
 }
 
 // conn is one end of a link.

@@ -52,7 +52,8 @@ func lossy(h *host) *condition       { return &h.lossy }
 func storeDown(h *host) *condition   { return &h.storeDown }
 func storeSlow(h *host) *condition   { return &h.storeSlow }
 
-// fault is one injection. Each reports its severity to the ledger, which decides what it can excuse.
+// fault is one injection. Each reports its severity to the ledger, the simulation's record of what
+// happened. An outage can excuse a lost lease. A survivable fault alone cannot, and a harmless one never.
 type fault struct {
 	plannedFault
 	*simulation
@@ -84,6 +85,7 @@ func (f fault) setCondition(ctx context.Context, hosts []*host, conditionOf func
 	sleep(ctx, f.duration)
 }
 
+// restart crashes the hosts' processes, or drains them with a graceful shutdown, and lets them start again.
 func (f fault) restart(ctx context.Context, hosts []*host, crash bool) {
 	level := harmless // for a worker: the ledger knows when each process exited
 	if hosts[0].service == nil {
@@ -166,6 +168,7 @@ const (
 	believedAtStart      = time.Minute
 )
 
+// withWrongClock steps one server's clock, calls during, and then corrects the clock.
 func (f fault) withWrongClock(during func(*host)) {
 	h, step := pick(f.random, f.servers...), f.clockStep()
 	step = pick(f.random, step, step, -step)

@@ -22,6 +22,8 @@ func (s *statsCounter) Stats(ctx context.Context) (storage.Stats, error) {
 	return s.Store.Stats(ctx)
 }
 
+// Only two background loops may read the statistics: the sweep of expired records, once per period, and
+// the lease monitor, once a minute. Gathering metrics would show as further reads.
 func TestIdleServerGathersNoMetricsAndRarelyReadsStoreStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := newSimulation(t, &plan{random: newRandom(1), servers: 1})

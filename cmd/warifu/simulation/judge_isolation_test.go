@@ -10,6 +10,7 @@ import (
 
 const (
 	// promptBound is how long bad messages may delay a healthy event.
+	// silenceBound is how long a handler may run before a log line must name its event.
 	promptBound   = 30 * time.Second
 	silenceBound  = time.Minute
 	shutdownBound = 30 * time.Second
@@ -32,7 +33,7 @@ func judgeIsolation(v *verdict, h *history) {
 }
 
 // judgeKeyOrder checks that a message runs only after the earlier ones of its key. A message that
-// cannot stay in the source, such as one in doubt, has left that order.
+// had to move to another queue, such as a dead letter, has left that order.
 func (l *ledger) judgeKeyOrder(v *verdict) {
 	type orderKey struct {
 		*service

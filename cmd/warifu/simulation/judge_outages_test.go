@@ -7,7 +7,8 @@ import (
 )
 
 // The judge checks the ledger, which records what happened to each event in a simulation. This file
-// decides whether the injected faults explain a lost lease or an unprotected run.
+// decides whether the injected faults explain a lost lease or an unprotected run. A run is unprotected
+// if its client could not reach Warifu and ran the handler anyway (it failed open).
 
 const (
 	// leaseLeftMin is the least that remains of a lease when an outage begins: 30 s, less the

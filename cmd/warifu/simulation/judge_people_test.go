@@ -12,11 +12,11 @@ import (
 )
 
 // This file checks guarantee I12 against the ledger of a simulation: once faults end, a person is needed
-// only if no running process knows whether the effect happened, or if the message itself is bad. A claim
-// in doubt and a dead letter each need a person.
+// only if no running process knows whether the effect happened, or if the message itself is bad. A dead
+// letter needs a person. So does a claim in doubt, whose lease expired under a policy that forbids takeovers.
 
 const (
-	// abandonBound is how long a client may take after an outage to abandon an attempt.
+	// abandonBound is how long a client may take after an outage to release a grant that it never used.
 	abandonBound = 30 * time.Second
 	// personPrefix starts the counts of events that needed a person.
 	personPrefix = "person: "
@@ -146,7 +146,7 @@ func (h *history) failingFor(at time.Duration) time.Duration {
 	return failures.to - failures.from
 }
 
-// mustBeParked reports whether the message could not wait in place.
+// mustBeParked reports whether the message had to be copied to another queue to wait for its retry.
 func (h *history) mustBeParked(at time.Duration) bool {
 	return h.deliveries >= h.service.deliveryLimit || slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
 }

@@ -10,7 +10,9 @@ import (
 )
 
 // This file checks the runs that have no lease, in the ledger of a simulation. A run is unprotected if its
-// claim failed open, and observed if its worker is in observe mode. Workers must report both afterwards.
+// worker ran it without a grant during an outage (it failed open). It is observed if its worker is in
+// observe mode, which runs every handler. Workers must report both afterwards. If a report shows a problem,
+// the server raises a finding for the operator.
 
 const (
 	// reportBound is how long a client may take after an outage to report a run.

@@ -11,6 +11,11 @@ import (
 // The judge checks the ledger, which records what happened to each event in a simulation. It allows a
 // repeated effect only if a documented cause explains it. Each explain function returns the cause, and
 // whether the guarantees allow it.
+//
+// A run is one call of a handler. An unprotected run had no grant, because its client failed open during an
+// outage. The client keeps such runs in a journal and reports them later, and the server raises a finding if
+// one was a repeat. An observed run comes from a worker that runs every handler and only reports it. Under
+// the policy HOLD, an expired lease allows no takeover.
 
 const (
 	// recoveryBound is how long a client may take after an outage to store a completion.
@@ -122,6 +127,7 @@ func (l *ledger) explain(first, second *run) (cause string, allowed bool) {
 	return l.explainGrants(first, second)
 }
 
+// explainGrants explains a repeat in which both runs had a grant.
 func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) {
 	if second.fence < first.fence { // a pause delayed the earlier grant
 		first, second = second, first
@@ -165,6 +171,7 @@ func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowe
 	return "the lease was lost although a server was reachable", false
 }
 
+// explainUnprotected explains a repeat in which at least one run had no grant.
 func (l *ledger) explainUnprotected(first, second *run) (cause string, allowed bool) {
 	s := first.history.service
 	// The store can compare the runs only once both have been reported.
@@ -216,6 +223,7 @@ func judgeFences(v *verdict, h *history) {
 	}
 }
 
+// judgeEnd checks that the event has finished, with an effect or as a dead letter.
 func (l *ledger) judgeEnd(v *verdict, h *history) {
 	switch {
 	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):

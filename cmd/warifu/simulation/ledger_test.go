@@ -84,7 +84,7 @@ type history struct {
 	deadLetters        []deadLetter
 	deliveries         int           // the most that one of its messages has had
 	leftOrder          time.Duration // when it was first dead-lettered, or parked because it had to be
-	findings           []string      // the attempt IDs that they name
+	findings           []string      // the attempt IDs that the server's problem reports name
 	replayed           bool          // a wrong ID source made it a dead letter
 	logged             bool          // a worker's log names the event
 }
@@ -104,16 +104,16 @@ type run struct {
 	process     *process
 	effect      bool
 	outcome     outcome
-	unprotected bool // its claim failed open
-	observed    bool
+	unprotected bool          // its claim failed open
+	observed    bool          // its worker runs every handler, and only reports to Warifu
 	attempt     string        // empty behind the proxy
 	cancelled   bool          // its context ended before it did
 	leaseLost   time.Duration // when its client reported that, or 0
 	// fence is 0 for an unprotected run, unless the store had granted it and the response was lost.
 	fence                   int64
-	reconciled              time.Duration
-	started, reconciledTime time.Time // in true time
-	visible                 time.Time // when lookups start to find the effect, in true time
+	reconciled              time.Duration // when its worker reported an unprotected run
+	started, reconciledTime time.Time     // in true time
+	visible                 time.Time     // when lookups start to find the effect, in true time
 }
 
 // recordState is a state of the event's record, and when the store first showed it.
@@ -127,7 +127,8 @@ type recordState struct {
 	hold    bool // an expired lease puts it in doubt
 }
 
-// doubt is a claim in doubt that the operator has acted on.
+// doubt is a claim in doubt that the operator has acted on. Its lease expired under a policy that
+// forbids takeovers.
 type doubt struct {
 	at    time.Duration
 	fence int64
@@ -191,6 +192,7 @@ func (l *ledger) sent(e *event, eventID string) (created time.Time) {
 	return created
 }
 
+// settled records that one message or client is done with the event.
 func (l *ledger) settled(e *event) { l.record(e, "settled", func(h *history) { h.unsettled-- }) }
 
 func (l *ledger) copied(e *event, to queue, reason consumer.Reason) {
@@ -218,6 +220,7 @@ func (l *ledger) deadLettered(e *event, inReplay bool, reason consumer.Reason, c
 	})
 }
 
+// begin records the start of a handler run, and returns it with the number of earlier runs.
 func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *run, earlier int) {
 	l.record(e, fmt.Sprintf("%s starts the handler with token %d and %+v", p.id, fence, p.deployment), func(h *history) {
 		r = &run{span: span{l.now(), never}, history: h, process: p, fence: fence, observed: p.observes, attempt: attempt}
@@ -253,6 +256,7 @@ func (h *history) effects() []*run {
 	return slices.DeleteFunc(slices.Clone(h.runs), func(r *run) bool { return !r.effect })
 }
 
+// stored records a state of a record that the store returned.
 func (l *ledger) stored(rec *claim.Record) {
 	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
 		fence := int64(rec.Fence)
@@ -324,6 +328,7 @@ func (l *ledger) finding(key recordKey, kind string, attempts ...string) {
 	})
 }
 
+// policySent records that a policy may apply from now on. confirm ends the earlier ones.
 func (l *ledger) policySent(s *service, p policy) (confirm func()) {
 	var earlier []*policySpan
 	l.locked(func() {

@@ -13,7 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// readFindings copies the findings about unprotected runs to the ledger.
+// A finding is a problem report that a server stores for operators. readFindings copies those about
+// handlers that ran without a grant to the ledger, which records what happened in the simulation.
 func (o *operator) readFindings(ctx context.Context) error {
 	for req := (&warifuv1.ListFindingsRequest{Tenant: tenantName}); ; {
 		page, err := o.tenants.ListFindings(ctx, req)

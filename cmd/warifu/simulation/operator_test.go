@@ -24,7 +24,7 @@ const (
 )
 
 // operator simulates the person who administers the installation through its API. It changes policies and
-// keys, accepts clocks, and resolves claims in doubt.
+// keys, accepts clocks, and resolves claims in doubt, whose lease expired under a policy that forbids takeovers.
 type operator struct {
 	random
 	sim       *simulation

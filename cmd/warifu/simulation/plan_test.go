@@ -46,11 +46,11 @@ type plan struct {
 type service struct {
 	name        string
 	entry       entry
-	policy      policy // at the start
-	window      time.Duration
+	policy      policy        // at the start
+	window      time.Duration // in which an event can be redelivered
 	wait        time.Duration // of a claim, for another attempt to end
 	workers     int
-	fileJournal bool
+	fileJournal bool // runs without a grant are logged to disk, not to memory
 	openAtStart bool // the client fails open until it has fetched the policy
 
 	brokerIDs        bool // the event ID is the broker's sequence number
@@ -59,13 +59,13 @@ type service struct {
 	marksUnavailable bool // the handler marks an outage of its database
 	handlerTimeout   time.Duration
 	retryPeriod      time.Duration
-	recovers         bool // workers look up events in doubt, and the policy stays HOLD
+	recovers         bool // after an expired lease, workers look up whether the effect happened
 }
 
 func (s *service) retention() time.Duration { return 2 * s.window }
 
 type policy struct {
-	hold, failOpen bool
+	hold, failOpen bool // an expired lease allows no takeover; handlers run without a grant in an outage
 	lease          time.Duration
 }
 

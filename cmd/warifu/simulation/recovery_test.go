@@ -12,8 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// With recovery, a worker resolves an event in doubt by looking up whether its effect happened. This file
-// simulates those lookups, and decides when they excuse a repeated effect.
+// An event is in doubt if its lease expired under HOLD, the policy that forbids takeovers. With recovery, a
+// worker resolves it by looking up whether its effect happened. This file simulates those lookups, and
+// decides when they excuse a repeated effect.
 
 const (
 	// lookupLag is how long an effect stays invisible, like a charge in flight. It exceeds the usual

@@ -5,7 +5,7 @@ import "testing"
 // fixedSeeds are the simulation's seeds outside a soak run.
 var fixedSeeds = []uint64{430, 434, 448}
 
-// recoverySeed selects workers that recover events in doubt.
+// recoverySeed selects workers that look up whether an effect happened after its lease has expired.
 const recoverySeed = 2
 
 // A change to the plan changes what each seed selects. Together the seeds must still have every kind of

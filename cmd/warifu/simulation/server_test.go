@@ -90,6 +90,7 @@ func (c trustedClock) ReadTime(context.Context) (storetime.Reading, error) { ret
 func (trustedClock) ConfirmTime(context.Context) error                     { return nil }
 func (trustedClock) RepairTime(context.Context) error                      { return nil }
 
+// storeFault decides how a store call fails under the faults that are active.
 func (p *process) storeFault(ctx context.Context, call storagetest.Call) storagetest.Fault {
 	sim, slow := p.sim, p.storeSlow.active()
 	if slow && sim.network.chance(0.5) {

@@ -30,6 +30,7 @@ func TestSimulation(t *testing.T) {
 		if !testing.Short() && !storagetest.RaceDetector { // the detector makes a seed up to ten times slower
 			runFixedSeeds(t)
 		}
+		// In this seed, workers look up whether an effect happened. Each result of a lookup must occur.
 		got := runSeed(t, recoverySeed) // nil if -run excludes it
 		for _, a := range []lookupResult{effectFound, effectMissing, lookupFailed} {
 			if got != nil && got["lookup: "+string(a)] == 0 {
@@ -47,6 +48,8 @@ func runFixedSeeds(t *testing.T) {
 		all = all && got != nil
 		total.add(got)
 	}
+	// The judge counts runs by the features that they used: observe mode, a renamed consumer, and
+	// each way to call the SDK.
 	wanted := []string{
 		"run: observed", "run: under an alias", "repeat: the second run was observed",
 		"run: Do", "run: Claim", "run: Do with the caller's attempt ID", "run: Claim with the caller's attempt ID",
