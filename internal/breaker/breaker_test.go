@@ -22,6 +22,7 @@ func newBreaker(t *testing.T) *Breaker {
 }
 
 // failUntilOpen makes round trips that time out after a second, until the breaker opens.
+// Away reports whether the breaker is open or half open.
 func failUntilOpen(b *Breaker) {
 	for !b.Away() {
 		trip := b.Begin(1)
@@ -61,6 +62,7 @@ func TestRoundTripOutcomeOpensOrClosesTheBreaker(t *testing.T) {
 		"left":     {RoundTrip.Left, false, false},
 	} {
 		for kind, begin := range map[string]func(*Breaker) RoundTrip{
+			// A claim needs the breaker's admission. Always starts a round trip in any state.
 			"claims": func(b *Breaker) RoundTrip { b.Admit(1); return b.Begin(1) },
 			"always": (*Breaker).Always,
 		} {
@@ -132,8 +134,9 @@ func TestOpenBreakerRefusesEverythingButProbes(t *testing.T) {
 	})
 }
 
-// Every 100 ms for 2 s, 1,000 claims arrive at once. Each one that is not a probe must
-// be refused with a retry delay.
+// Every 100 ms for 2 s, 1,000 claims arrive at once. The interval between probes doubles
+// from 250 ms, so only a few probes come due. Every other claim must be refused with a
+// retry delay.
 func TestConcurrentClaimsSendOnlyTheProbesThatAreDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,13 +245,14 @@ func BenchmarkRoundTripThroughClosedBreaker(b *testing.B) {
 	})
 }
 
-// Clients set Confirm. After a long idle period, their evidence of an outage is stale.
+// With Config.Confirm, which clients set, an open breaker closes once a probe is 10 s overdue,
+// because its evidence of an outage is stale. Otherwise it admits only one probe.
 func TestIdleBreakerClosesOnlyWithConfirm(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		confirm, closes bool
 		idle            time.Duration
-	}{{true, true, time.Minute}, {true, false, 5 * time.Second}, {false, false, time.Minute}} {
+	}{{confirm: true, closes: true, idle: time.Minute}, {confirm: true, idle: 5 * time.Second}, {idle: time.Minute}} {
 		synctest.Test(t, func(t *testing.T) {
 			b, err := New(Config{Clock: time.Now, Confirm: c.confirm})
 			if err != nil {

@@ -17,9 +17,9 @@ type event struct {
 	want  State
 }
 
-// fails returns a round trip that fails after the given duration.
+// fails returns a round trip that took the given time, and fails at the event's time.
 func fails(took time.Duration) func(*machine, time.Duration) {
-	return func(m *machine, at time.Duration) { m.fail(at-took, at, 0) }
+	return func(m *machine, at time.Duration) { m.fail(at-took, at, 0) } // start, end, jitter
 }
 
 func succeeds(m *machine, at time.Duration) { m.succeed(at) }
@@ -39,8 +39,9 @@ func repeat(n int, what func(*machine, time.Duration)) func(*machine, time.Durat
 	}
 }
 
-// The breaker opens after a run of at least two failures that spans a second. One
-// success closes it.
+// The breaker opens after a run of at least two failures that spans a second, counted from
+// the start of the first. A run ends after 10 s without a failure, or once more than a tenth
+// of its round trips have succeeded. One success closes an open breaker.
 func TestMachineOpensAfterARunOfFailuresAndClosesOnSuccess(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
@@ -81,8 +82,8 @@ func TestMachineOpensAfterARunOfFailuresAndClosesOnSuccess(t *testing.T) {
 			{2 * s, repeat(2, fails(2*s)), Open}, {3 * s, succeeds, Closed}, {7 * s, repeat(2, fails(4*s+1)), Closed},
 			{7 * s, fails(4 * s), Closed}, {7 * s, fails(4 * s), Open},
 		},
-		"a completion closes it too, without a probe":   {{2 * s, repeat(2, fails(2*s)), Open}, {2 * s, succeeds, Closed}},
-		"a failure does not change the half-open state": {{2 * s, repeat(2, fails(2*s)), Open}, {3 * s, claims, HalfOpen}, {4 * s, fails(s), HalfOpen}},
+		"a success closes it even if it was not a probe": {{2 * s, repeat(2, fails(2*s)), Open}, {2 * s, succeeds, Closed}},
+		"a failure does not change the half-open state":  {{2 * s, repeat(2, fails(2*s)), Open}, {3 * s, claims, HalfOpen}, {4 * s, fails(s), HalfOpen}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -102,6 +103,7 @@ func TestProbeIntervalDoublesUpToItsMaximum(t *testing.T) {
 	t.Parallel()
 	for _, jitter := range []float64{0, 0.5, 0.999} {
 		m := &machine{}
+		// fail takes a round trip's start and end, and reports whether it opened the breaker.
 		m.fail(0, 2*time.Second, jitter)
 		if !m.fail(0, 2*time.Second, jitter) {
 			t.Fatal("two slow failures did not open the breaker")
@@ -154,7 +156,7 @@ func TestOpenMachineAllowsOneRoundTripPerProbe(t *testing.T) {
 	expect("second round trip for one probe", m.begin(), refused)
 	admitProbe()
 	expect("second probe, with the first in flight", m.begin(), probeShort)
-	m.end(allowed) // a completion
+	m.end(allowed) // the end of a round trip that is not a probe frees no probe slot
 	admitProbe()
 	expect("third probe, with two in flight", m.begin(), probeShort)
 	m.end(probeFull)
@@ -202,6 +204,7 @@ func TestMachineInvariantsHoldInRandomHistories(t *testing.T) {
 			if m.open && m.next-now > probeIntervalMax {
 				t.Fatalf("next probe in %v, want at most %v", m.next-now, probeIntervalMax)
 			}
+			// The allowance of 4 covers the first intervals, which are shorter than the maximum.
 			if most := 4 + int((now-opened)/(probeIntervalMax/2)); m.open && trips > most {
 				t.Fatalf("%d probes within %v, want at most %d", trips, now-opened, most)
 			}
@@ -209,8 +212,9 @@ func TestMachineInvariantsHoldInRandomHistories(t *testing.T) {
 	}
 }
 
-// A retry can go to the dead connection of its first try, and fail as that is closed.
-func TestConfirmationOutlastsAnEarlyRetry(t *testing.T) {
+// A retry can go to the dead connection of its first try, and fail as that is closed. With
+// confirm set, the breaker therefore opens only a second after the first failure has ended.
+func TestEarlyRetryDoesNotOpenAConfirmingBreaker(t *testing.T) {
 	t.Parallel()
 	const timedOut = 5 * time.Second
 	m := machine{confirm: true}
@@ -218,6 +222,6 @@ func TestConfirmationOutlastsAnEarlyRetry(t *testing.T) {
 		t.Error("the breaker opened before a retry could use a new connection")
 	}
 	if !m.fail(timedOut+900*time.Millisecond, timedOut+time.Second, 0) {
-		t.Error("the breaker stayed closed")
+		t.Error("the breaker stayed closed after a further second of failures")
 	}
 }

@@ -91,6 +91,7 @@ func (c *checkout) selected() []string {
 func TestChangedFileSelectsTheStepsThatReadIt(t *testing.T) {
 	t.Parallel()
 	steps := fullSteps(t)
+	// run and skip list some of the steps that a change to the file must select and must skip.
 	for _, tc := range []struct{ file, run, skip string }{
 		{"docs/build/kafka.md", "test go-race broker-test", "helm-check upgrade-check"},
 		{"docs/docs.go", "fmt-check lint go-race", "helm-check"},

@@ -140,6 +140,7 @@ func TestQueueIsBoundedWhileTheDiskHangs(t *testing.T) {
 	for range 5 {
 		callers.Go(call)
 	}
+	// One append is being synced. Of the five others, only fit have space in the queue.
 	const fit = QueueBytesDefault / batchMax
 	for {
 		mu.Lock()

@@ -43,7 +43,7 @@ func TestTornLastWriteKeepsEarlierRecords(t *testing.T) {
 			"garbage":     append(slices.Clone(after[:at]), bytes.Repeat([]byte{0x66, 0x4a, 0x75, 0x57}, 20)...),
 			"flipped bit": flipBit(after, min(at, len(after)-1)),
 		} {
-			want := 3
+			want := 3 // or all 5, if the last write happens to be intact
 			if bytes.HasPrefix(torn, after) {
 				want = 5
 			}
@@ -215,9 +215,9 @@ func TestOpenRejectsTruncatedMissingOrForeignFiles(t *testing.T) {
 func TestReadDetectsCorruptionOfAnOpenLog(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func([]byte) []byte{
-		"changed": func(b []byte) []byte { return flipBit(b, len(b)-1) },
-		"short":   func(b []byte) []byte { return b[:len(b)-1] },
-		"cut":     func(b []byte) []byte { return b[:headerBytes] },
+		"last bit flipped":        func(b []byte) []byte { return flipBit(b, len(b)-1) },
+		"last byte missing":       func(b []byte) []byte { return b[:len(b)-1] },
+		"only the header is left": func(b []byte) []byte { return b[:headerBytes] },
 	} {
 		fsys := disktest.New()
 		l := openLog(t, fsys)

@@ -107,6 +107,7 @@ func TestFailedSyncStopsWritesUntilARestart(t *testing.T) {
 		}
 		if err := l.Remove(1); !errors.Is(err, ErrBroken) {
 			t.Errorf("Remove = %v, want ErrBroken", err)
+			// The two failures are the appends of records 3 and 4.
 		}
 		if s := l.Stats(); !s.Broken || s.Failed != 2 || s.Records != 3 {
 			t.Errorf("stats = %+v, want a broken log with 2 failures and 3 records", s)

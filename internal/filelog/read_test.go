@@ -8,8 +8,10 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
+// The log is a sequence of files. Front returns the oldest, and End closes the newest to appends.
+
 // requireFront reads the oldest file. It checks that the file holds records from..to-1,
-// and whether End has closed it to appends.
+// and whether End has closed it.
 func requireFront(t *testing.T, l *Log, from, to int, ended bool) *Front {
 	t.Helper()
 	f, err := l.Front()

@@ -15,7 +15,11 @@ import (
 // A restore mark is a time before which the store may have lost records. A server that suspects or proves a
 // loss sets a provisional mark, and an operator sets an open one. An operator then accepts or withdraws it.
 //
-// The inputs of these tests concern a loss between the times 100 and 200, and start at 1000.
+// Accepting makes the loss final, with a margin for clock skew. Withdrawing returns to the previous mark,
+// or to NoHorizon if there was none.
+//
+// The inputs of these tests concern a loss between the times 100 and 200. They are applied at the times
+// 1000, 1010 and so on.
 var (
 	setMark        = Input{Kind: Set, At: 200}
 	acceptMark     = Input{Kind: Accept}
@@ -39,6 +43,7 @@ func applyAll(inputs ...Input) (m *Mark, last Effects, err error) {
 
 func TestStepGivesEachSequenceOfInputsItsStateAndEffects(t *testing.T) {
 	t.Parallel()
+	// This is a second loss, of a write that came after the first two inputs.
 	laterLoss := Input{Kind: ReportLoss, At: 1016, LastWrite: 1015, Confirmed: true}
 	for name, c := range map[string]struct {
 		inputs []Input
@@ -48,29 +53,32 @@ func TestStepGivesEachSequenceOfInputsItsStateAndEffects(t *testing.T) {
 		report Report     // what the last input reports to the operator
 		err    error
 	}{
-		"an operator marks":               {[]Input{setMark}, Open, 200, true, NoReport, nil},
-		"the first report":                {[]Input{suspect}, Provisional, 200, true, LossFound, nil},
-		"a second report":                 {[]Input{suspect, suspect}, Provisional, 200, false, LossFound, nil},
-		"a report under an open mark":     {[]Input{setMark, prove}, Open, 200, false, LossFound, nil},
-		"proof of a suspicion":            {[]Input{suspect, prove}, Provisional, 200, false, LossConfirmed, nil},
-		"acceptance":                      {[]Input{suspect, acceptMark}, Accepted, 200, true, NoReport, nil},
-		"a repeated acceptance":           {[]Input{suspect, acceptWithSkew, acceptWithSkew}, Accepted, 200, false, NoReport, nil},
-		"a new skew":                      {[]Input{suspect, acceptMark, acceptWithSkew}, Accepted, 200, true, NoReport, nil},
-		"proof after the acceptance":      {[]Input{suspect, acceptMark, prove}, Accepted, 200, false, NoReport, nil},
-		"withdrawal":                      {[]Input{suspect, withdraw}, Withdrawn, NoHorizon, true, NoReport, nil},
-		"acceptance after the withdrawal": {[]Input{suspect, withdraw, acceptMark}, Withdrawn, NoHorizon, false, NoReport, nil},
-		"suspicion after the withdrawal":  {[]Input{suspect, withdraw, suspect}, Withdrawn, NoHorizon, false, NoReport, nil},
-		"proof after the withdrawal":      {[]Input{suspect, withdraw, prove}, Provisional, 200, true, WrongWithdrawal, nil},
-		"proof after a second withdrawal": {[]Input{suspect, withdraw, prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
-		"withdrawal despite proof":        {[]Input{prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
-		"an earlier mark has the loss":    {[]Input{suspect, acceptMark, setMark, withdraw, prove}, Withdrawn, 200, false, WrongWithdrawal, nil},
-		"withdrawal uncovers a mark":      {[]Input{suspect, setMark, withdraw}, Provisional, 200, true, NoReport, nil},
-		"a loss after the acceptance":     {[]Input{suspect, acceptMark, laterLoss}, Provisional, 1016, true, LossFound, nil},
-		"a loss after the withdrawal":     {[]Input{suspect, withdraw, laterLoss}, Provisional, 1016, true, LossFound, nil},
-		"a restored dump":                 {[]Input{suspect, acceptMark, {Kind: ReportLoss, At: 300}}, Provisional, 300, true, LossFound, nil},
-		"nothing to accept":               {[]Input{acceptMark}, None, 0, false, NoReport, ErrNoMark},
-		"a clock that is behind":          {[]Input{setMark, {Kind: Accept, ClockBehind: true}}, Open, 200, false, NoReport, ErrClockBehind},
-		"a corrected clock":               {[]Input{{Kind: Set, At: 200, ClockBehind: true}, acceptMark}, Accepted, 1010, true, NoReport, nil},
+		// inputs, state, at, writes, report, err
+		"an operator marks":                           {[]Input{setMark}, Open, 200, true, NoReport, nil},
+		"the first report":                            {[]Input{suspect}, Provisional, 200, true, LossFound, nil},
+		"a second report":                             {[]Input{suspect, suspect}, Provisional, 200, false, LossFound, nil},
+		"a report under an open mark":                 {[]Input{setMark, prove}, Open, 200, false, LossFound, nil},
+		"proof of a suspicion":                        {[]Input{suspect, prove}, Provisional, 200, false, LossConfirmed, nil},
+		"acceptance":                                  {[]Input{suspect, acceptMark}, Accepted, 200, true, NoReport, nil},
+		"a repeated acceptance":                       {[]Input{suspect, acceptWithSkew, acceptWithSkew}, Accepted, 200, false, NoReport, nil},
+		"a new skew":                                  {[]Input{suspect, acceptMark, acceptWithSkew}, Accepted, 200, true, NoReport, nil},
+		"proof after the acceptance":                  {[]Input{suspect, acceptMark, prove}, Accepted, 200, false, NoReport, nil},
+		"withdrawal":                                  {[]Input{suspect, withdraw}, Withdrawn, NoHorizon, true, NoReport, nil},
+		"acceptance after the withdrawal":             {[]Input{suspect, withdraw, acceptMark}, Withdrawn, NoHorizon, false, NoReport, nil},
+		"suspicion after the withdrawal":              {[]Input{suspect, withdraw, suspect}, Withdrawn, NoHorizon, false, NoReport, nil},
+		"proof after the withdrawal":                  {[]Input{suspect, withdraw, prove}, Provisional, 200, true, WrongWithdrawal, nil},
+		"proof after a second withdrawal":             {[]Input{suspect, withdraw, prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
+		"withdrawal despite proof":                    {[]Input{prove, withdraw, prove}, Withdrawn, NoHorizon, false, WrongWithdrawal, nil},
+		"proof of a loss that an earlier mark covers": {[]Input{suspect, acceptMark, setMark, withdraw, prove}, Withdrawn, 200, false, WrongWithdrawal, nil},
+		"withdrawal uncovers a mark":                  {[]Input{suspect, setMark, withdraw}, Provisional, 200, true, NoReport, nil},
+		"a loss after the acceptance":                 {[]Input{suspect, acceptMark, laterLoss}, Provisional, 1016, true, LossFound, nil},
+		"a loss after the withdrawal":                 {[]Input{suspect, withdraw, laterLoss}, Provisional, 1016, true, LossFound, nil},
+		// A report without a last write, as after a restored dump, always counts as a new loss.
+		"a restored dump":        {[]Input{suspect, acceptMark, {Kind: ReportLoss, At: 300}}, Provisional, 300, true, LossFound, nil},
+		"nothing to accept":      {[]Input{acceptMark}, None, 0, false, NoReport, ErrNoMark},
+		"a clock that is behind": {[]Input{setMark, {Kind: Accept, ClockBehind: true}}, Open, 200, false, NoReport, ErrClockBehind},
+		// The mark was dated by a clock that was behind, so it moves to the time of the acceptance.
+		"a corrected clock": {[]Input{{Kind: Set, At: 200, ClockBehind: true}, acceptMark}, Accepted, 1010, true, NoReport, nil},
 	} {
 		m, last, err := applyAll(c.inputs...)
 		if StateOf(m) != c.state || m != nil && m.At != c.at || (last.Next != nil) != c.writes || last.Report != c.report || !errors.Is(err, c.err) {
@@ -79,6 +87,7 @@ func TestStepGivesEachSequenceOfInputsItsStateAndEffects(t *testing.T) {
 	}
 }
 
+// Withdrawing needs the previous mark, which this stored mark does not record.
 func TestMarkWithoutAPredecessorCannotBeWithdrawn(t *testing.T) {
 	t.Parallel()
 	if _, err := Step(&Mark{At: 200}, &withdraw); !errors.Is(err, ErrNoPrevious) {
@@ -86,6 +95,7 @@ func TestMarkWithoutAPredecessorCannotBeWithdrawn(t *testing.T) {
 	}
 }
 
+// The mark was set at 1001, after the store's present time of 1000, so it cannot be about this loss.
 func TestMarkFromTheFutureDoesNotCoverALoss(t *testing.T) {
 	t.Parallel()
 	in := suspect
@@ -115,18 +125,20 @@ func TestAllShortHistoriesKeepTheInvariants(t *testing.T) {
 	explore(nil)
 }
 
+// checkStep checks the invariants of one transition.
 func checkStep(before *Mark, in *Input, after *Mark) error {
 	var stored *Mark
 	doc, err := json.Marshal(after)
 	if err = errors.Join(err, json.Unmarshal(doc, &stored)); err != nil {
 		return err
 	}
+	// An operator may withdraw a mark in spite of proof.
 	overruled := StateOf(after) == Withdrawn && after.Withdrawn.Confirmed
 	switch {
 	case !reflect.DeepEqual(stored, after):
 		return fmt.Errorf("the stored form %s loses state", doc)
 	case in.Kind != Withdraw && before != nil && after.At < before.At:
-		return errors.New("the horizon went back without a withdrawal")
+		return errors.New("the mark's time went back without a withdrawal")
 	case in.Kind == ReportLoss && in.Confirmed && after.At < 200 && !overruled:
 		return errors.New("a proven loss has no mark")
 	case in.Kind == ReportLoss && StateOf(before) == Accepted && StateOf(after) != Accepted:

@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// Two of three members join at once. The group must run once, as soon as the last member joins or
-// leaves, or after its maximum wait of a second. Every member that joined gets the run's error.
+// A group collects the work of several members, to run it in one transaction. Two of three members join
+// at once. The group must run once, as soon as the last member joins or leaves, or after its maximum wait
+// of a second. Every member that joined gets the run's error.
 func TestGroupRunsOnceTheLastMemberJoinsLeavesOrIsLate(t *testing.T) {
 	for name, c := range map[string]struct {
-		members int
+		members int // in the run
 		waited  time.Duration
 	}{"joins": {3, 0}, "leaves": {2, 0}, "is late": {2, time.Second}} {
 		synctest.Test(t, func(t *testing.T) {

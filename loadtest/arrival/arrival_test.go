@@ -125,6 +125,7 @@ func TestDuplicatesHaveTheGivenShareAndUniformAgesWithinTheLag(t *testing.T) {
 		}
 	}
 	share := 1 - float64(len(firstSeen))/arrivals
+	// The tolerance is 5.5 standard errors. The variance of one draw is 0.4 × 0.6 = 0.24.
 	if math.Abs(share-0.4) > 5.5*math.Sqrt(0.24/arrivals) {
 		t.Errorf("share of duplicates = %v, want 0.4", share)
 	}
@@ -176,7 +177,7 @@ func TestEventFrequenciesFollowTheKeyDistribution(t *testing.T) {
 				t.Errorf("chi-square = %v, want at most 50: counts %v, expected %v", chi, found, want)
 			}
 			if d.Settled(24*time.Hour) != 0 {
-				t.Error("an event that can be drawn again was settled")
+				t.Error("Settled > 0, want 0: any event of a fixed key space can be drawn again")
 			}
 		})
 	}
@@ -222,7 +223,8 @@ func TestSettledEventsAreNeverDrawnAgain(t *testing.T) {
 			}
 			drawn = max(drawn, n+1)
 		}
-		// Ten events a second for the lag and two minutes, with a margin of 2.5 times.
+		// Ten events arrive each second. Draw keeps them for the lag, a grace period of two minutes
+		// and the caller's 10 s. The factor of 2.5 allows for discarding them in batches.
 		if bound := 2.5 * 10 * (stream.Duplicates.Lag + 2*time.Minute + 10*time.Second).Seconds(); float64(kept) > bound {
 			t.Errorf("%+v: %d of %d events are kept, want %v at most", stream.Duplicates, kept, drawn, bound)
 		}

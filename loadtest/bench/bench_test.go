@@ -23,6 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// An experiment compares configurations, called sides. The first side here has the Bloom filter,
+// which lets the store skip the read for a new key. The store starts with 2000 records.
 func TestBloomFilterExperimentTurnsTheFilterOnAndOff(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

@@ -61,7 +61,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 		wantValue string // a value that the last compared system must report as above 0
 	}{
 		{experiment{name: "embedded", build: wholeJob{store: embedded, callers: 16, workload: workload{Clients: 2}}.build}, totalCompletions},
-		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{4, 2, 0.5, time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
+		{experiment{name: "fleet", build: wholeJob{store: postgreSQL, callers: 8, workload: workload{Clients: 4, Consumers: 2, Duplicates: 0.5, HandlerTime: time.Millisecond}, tenants: 2, nginx: true, databaseDelay: time.Millisecond}.build}, totalCompletions},
 		{experiment{name: "fleet-scraped", build: scraping{workload: workload{Clients: 2}, callers: 4, tenants: 2, interval: time.Second}.build}, totalCompletions},
 		{experiment{name: "production", build: fullStore{workload: workload{Clients: 2}, callers: 4, tenants: 2, balancer: nginx, sweeps: true}.build}, deletedOverAdded},
 		{experiment{name: "production-typescript", build: fullStore{workload: workload{Clients: 2, Consumers: 2}, callers: 4, tenants: 2, balancer: nginx, typeScript: true}.build}, walPerEvent},
@@ -95,6 +95,7 @@ func TestExperimentsRunAtTinySizes(t *testing.T) {
 			}
 		})
 	}
+	// Preloading fills a store with records before an experiment, directly or through a server.
 	throughServer := tiny
 	throughServer.binary = program
 	t.Run("Preload/through a server", func(t *testing.T) {

@@ -36,6 +36,7 @@ func TestOnlyShedRoundsAreRepeated(t *testing.T) {
 	}
 }
 
+// A claim that the server sheds is tried 20 times in all. Any other result ends it at once.
 func TestOnlyRefusedClaimsAreRetried(t *testing.T) {
 	t.Parallel()
 	for failure, want := range map[error]int{nil: 1, warifu.ErrOutcomeUnknown: 1, warifu.ErrOverloaded: 20, warifu.ErrQuotaExceeded: 20} {

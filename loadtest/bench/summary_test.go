@@ -12,7 +12,9 @@ import (
 	"github.com/warifu/warifu/loadtest/ratio"
 )
 
-// fleetResult has rate ratios of 0.25, 0.5 and 2, and database CPU ratios of 0.8, 0.4 and 0.1.
+// fleetResult compares Warifu with a plain table, in a warm-up and three rounds of 3 s. Warifu handles
+// 5,000, 10,000 and 40,000 events, and the table always 20,000. That gives rate ratios of 0.25, 0.5 and 2,
+// and database CPU ratios of 0.8, 0.4 and 0.1. The median round has 10,000 events.
 func fleetResult(t *testing.T, targets wholeJob) []*ratio.Result {
 	t.Helper()
 	side := func(name string, database float64, ops ...int64) ratio.Side {
@@ -32,13 +34,16 @@ func fleetResult(t *testing.T, targets wholeJob) []*ratio.Result {
 	return []*ratio.Result{r}
 }
 
-// The rows belong to the tables of throughput and latency, of CPU per event, and of the client's costs.
 func TestSummaryShowsMediansAndRangesOfRatios(t *testing.T) {
 	t.Parallel()
 	got := summary(fleetResult(t, wholeJob{minRate: 0.9, maxCPU: 0.3, typeScript: true, maxClientCPU: 1.3}))
 	for _, want := range []string{
+		// Events/s (10,000 / 3 s), p50 and p99 in ms, the table's events/s, and the ratio.
 		"| `fleet` | 3,330 | 1.5 | 9.0 | 6,670 | 0.50 (0.25–2.00) |\n",
+		// CPU µs per event of Warifu's client, server and database, of the table's client and
+		// database, and the ratio of the two databases.
 		"| `fleet` | 100 | 160 | 40 | 50 | 100 | 0.40 (0.10–0.80) |\n",
+		// The rate ratio, each client's CPU µs per event, their ratio, and each client's peak MiB.
 		"| `fleet` | 0.50 (0.25–2.00) | 100 | 50 | 2.00 (0.50–4.00) | 80 | 80 |\n",
 	} {
 		if !strings.Contains(got, want) {
@@ -47,6 +52,7 @@ func TestSummaryShowsMediansAndRangesOfRatios(t *testing.T) {
 	}
 }
 
+// The target compares the CPU time of a Node client with that of the baseline's client.
 func TestNodeCPUTargetIsAMaximum(t *testing.T) {
 	t.Parallel()
 	f := floorOf(fleetResult(t, wholeJob{typeScript: true, maxClientCPU: 1.3})[0], clientCPURatio)
@@ -72,6 +78,8 @@ func TestReleaseComparisonIsInTargetsButNotInSummary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The columns are events/s, p99 in ms, database and proxy CPU µs per event, WAL and stored bytes
+	// per event, deleted ÷ added records, and peak MiB.
 	const want = "| `production`, Warifu | 2,500 | 31 | 200 | 50 | 4,320 | 800 | 0.99 | 120 |\n" +
 		"| `production`, table | 2,000 | 31 | 250 |  | 2,000 | 450 | 1.00 |  |\n"
 	if got := summary([]*ratio.Result{r}); !strings.Contains(got, want) || strings.Contains(got, releaseDefault) {
@@ -91,7 +99,7 @@ func TestChartDrawsTheMedianRatioAndItsRange(t *testing.T) {
 	if err := xml.Unmarshal([]byte(svg), &image); err != nil || !slices.Contains(image.Texts, "0.50×") {
 		t.Errorf("SVG texts = %q, %v; want the label 0.50×", image.Texts, err)
 	}
-	for part, want := range map[string]string{ // the axis ends at 2
+	for part, want := range map[string]string{ // the axis ends at the highest ratio, 2, so 0.5 is a quarter of it
 		"bar":   fmt.Sprintf(`width="%d"`, plotWidth/4),
 		"range": fmt.Sprintf("H%d", plotLeft+plotWidth),
 	} {

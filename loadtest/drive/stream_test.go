@@ -24,7 +24,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fixture is a load stream that calls a fake server. Use it inside synctest.Test.
+// fixture is a load stream that calls a fake server. Use it inside synctest.Test. An arrival
+// is a claim that the stream's schedule makes due. A violation is a response that breaks the
+// service's guarantees.
 type fixture struct {
 	server *fake.Server
 	stream *drive.Stream
@@ -91,7 +93,8 @@ func (b *fixture) run(t *testing.T, rate float64, duration time.Duration) report
 	return s
 }
 
-// callModes combines each way to send a claim with each way to handle a grant.
+// callModes combines each way to send a claim with each way to handle a grant. "sdk" is the
+// SDK's Claim and Complete, "do" is its Do, and "unary" and "batch" are plain RPCs.
 // With "work: claim", the stream does not complete its grants.
 var callModes = []string{
 	"call: sdk", "call: sdk, work: claim", "call: sdk, handler_time: 30ms", "call: do", "call: do, handler_time: 30ms",
@@ -203,6 +206,7 @@ func TestIntendedLatencyShowsAStallThatServiceLatencyHides(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			stall := sync.OnceFunc(func() { time.Sleep(time.Second) })
+			// Gap is the time that the server needs for each claim.
 			b := newFixture(t, &fake.Server{Gap: 100 * time.Microsecond, Before: func(context.Context, string) error {
 				if time.Since(start) > time.Second {
 					stall()
@@ -235,8 +239,8 @@ func TestOverloadIsReportedAndDoesNotReachTheNextStage(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newFixture(t, &fake.Server{Gap: 10 * time.Millisecond}, call+", work: claim, backlog_max: 150")
 			s := b.run(t, 200, 4*time.Second)
-			// 400 of 800 are answered. Up to 20 of them are late: those in flight at the end, and
-			// one more round of calls. 150 wait in the backlog.
+			// Of the 800 arrivals, the server can answer 400 within the stage's 4 s. Up to 20 more are
+			// answered after its end: the 10 in flight, and one more round of calls. The rest never start.
 			if s.InTime < 370 || s.InTime > 400 || s.Answered-s.InTime > 20 || s.Answered-s.InTime < 11 {
 				t.Errorf("%s: %d of %d answers are in time, want 370 to 400 in time and 11 to 20 late", call, s.InTime, s.Answered)
 			}
@@ -313,11 +317,13 @@ func TestCanceledRunStopsSendingAndDrainsUntilItsDeadline(t *testing.T) {
 	})
 }
 
-func TestLongStageDiscardsOldEvents(t *testing.T) {
+func TestLongStageKeepsOnlyRecentEventsInMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t, &fake.Server{}, "call: batch, work: claim, batch_max: 500, linger: 1s, duplicates: {share: 0.2, lag: 5s}")
 		s := b.run(t, 10, 10*time.Minute)
+		// About 6,000 arrivals bring about 4,800 new events. Known counts whole chunks of 1,024
+		// events, so the bound allows three chunks.
 		if known := b.stream.Known(); known > 3100 || s.Arrivals < 5500 {
 			t.Errorf("%d events are in memory after %d arrivals, want at most 3100 after at least 5500", known, s.Arrivals)
 		}

@@ -1,5 +1,5 @@
 // Package k6_test runs the k6 script claims.js against a server. It uses Node and stubs
-// of k6's modules, so it does not need k6.
+// of k6's modules, so it does not need k6. The stubs send their requests with curl.
 package k6_test
 
 import (
@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// iterations is how many claims runScript has the script make.
 const iterations = 12
 
 // scriptResult is what the stubs recorded while the script ran.

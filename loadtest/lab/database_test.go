@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
+// A lab is the servers and the database that a load test starts for itself. Make injects a
+// fault and undoes it. Spent reports the CPU time and the number of process starts.
 func TestLabSlowsAndRestartsItsDatabase(t *testing.T) {
 	t.Parallel()
 	testdb.Require(t)

@@ -57,7 +57,8 @@ func runFakeServer(mode string) error {
 	return h.Serve(l)
 }
 
-// newLab returns a lab of two fake servers, which it has not started.
+// newLab returns a lab of two fake servers, which it has not started. A lab runs the servers
+// of a load test. Its Make injects a fault and undoes it, and Spent counts process starts.
 func newLab(t *testing.T, mode string, faults ...scenario.Fault) *Lab {
 	t.Helper()
 	self, err := os.Executable()
@@ -197,7 +198,8 @@ func TestFailedStartLeavesNoFiles(t *testing.T) {
 	}
 }
 
-// Each fault lasts 5 s. Two faults may overlap only if they affect different processes.
+// Each fault lasts 5 s. Two faults of one process must be at least 2 s apart, so that it can
+// restart. Faults of different processes may overlap.
 func TestNewRejectsOverlappingFaultsAndUnsupportedScenarios(t *testing.T) {
 	t.Parallel()
 	kill, pause, slow, restart := scenario.FaultKillReplica, scenario.FaultPauseReplica, scenario.FaultSlowDisk, scenario.FaultRestartDatabase

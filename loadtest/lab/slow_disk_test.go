@@ -45,6 +45,7 @@ func checkSlowDisk(t *testing.T) {
 	if took := timeSync(); took != delay {
 		t.Errorf("a slowed sync took %v, want %v", took, delay)
 	}
+	// Make injects the fault, and returns once it has undone it.
 	if err := l.Make(t.Context(), &scenario.Fault{Kind: scenario.FaultSlowDisk, For: time.Nanosecond, Delay: delay}); err != nil {
 		t.Fatal(err)
 	}

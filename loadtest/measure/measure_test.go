@@ -36,7 +36,7 @@ func TestLoopCountsOnlyOperationsThatEndInTheWindow(t *testing.T) {
 	})
 }
 
-// The extension is at most firstOpTimeout.
+// The planned window is 1 s, and Loop extends it by at most firstOpTimeout.
 func TestLoopExtendsAnEmptyWindowUntilAnOperationEnds(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -45,7 +45,10 @@ func TestLoopExtendsAnEmptyWindowUntilAnOperationEnds(t *testing.T) {
 	for _, c := range []struct {
 		takes, window time.Duration
 		ops           int64
-	}{{7 * time.Second, 7 * time.Second, 1}, {firstOpTimeout + 2*time.Second, firstOpTimeout + time.Second, 0}} {
+	}{
+		{takes: 7 * time.Second, window: 7 * time.Second, ops: 1},
+		{takes: firstOpTimeout + 2*time.Second, window: firstOpTimeout + time.Second, ops: 0},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, err := Loop(t.Context(), Plan{Callers: 1, Window: time.Second}, func(context.Context, int) (int, error) {
 				time.Sleep(c.takes) // virtual time

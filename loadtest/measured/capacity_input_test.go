@@ -93,7 +93,9 @@ func TestOfDerivesPerClaimCostsFromOneStage(t *testing.T) {
 		t.Fatal(err)
 	}
 	level := m.Levels[0]
-	// 9000 claims in 10 s with 4500 new events, all completed: 1.5 items a claim.
+	// The stage has 9000 claims in 10 s. Its 4500 new events all complete, so a batch of 200 items
+	// holds 200/1.5 claims. Per claim, there are 900/9000 store round trips of 9 s/900 each, and
+	// 900,000/9000 bytes written. Per second, there are 450/10 calls and 2/10 server CPU seconds.
 	if m.Duplicates != 0.5 || m.RateMost != 900 || m.ClaimsPerCallMax != 200/1.5 || !m.CallsBounded || m.ResultBytes != 64 || *m.Rest != 0 ||
 		level.Trips != 0.1 || level.TripTime != 10*time.Millisecond || level.Written != 100 || len(m.Points) != 1 || m.Points[0].Calls != 45 || m.Points[0].ServerCPU != 0.2 {
 		t.Errorf("measurements = %+v, want the report's totals divided by its 9000 claims or its 10 s", m)
@@ -132,8 +134,9 @@ func oneStageReport() *report.Report {
 	return r
 }
 
-// A point records how many SDK clients made its load, if its stage has only one load stream. It also
-// records whether each client was busy enough to use a streaming RPC.
+// A point is one measurement of load and CPU use. It records how many SDK clients made the load,
+// if its stage has only one source of traffic. It also records whether each client was busy enough
+// to use a streaming RPC. sdk(0) leaves the number of clients unset.
 func TestPointRecordsClientCountAndUseOfStreaming(t *testing.T) {
 	t.Parallel()
 	sdk := func(clients int, stages ...string) scenario.Stream {
@@ -146,8 +149,8 @@ func TestPointRecordsClientCountAndUseOfStreaming(t *testing.T) {
 	}{
 		"no SDK":        {[]scenario.Stream{{Call: scenario.CallUnary}}, 0, false},
 		"shared client": {[]scenario.Stream{sdk(0)}, 1, false},
-		"busy client":   {[]scenario.Stream{sdk(1), sdk(9, "other")}, 1, true}, // 45 calls/s
-		"slow clients":  {[]scenario.Stream{sdk(2)}, 2, false},
+		"busy client":   {[]scenario.Stream{sdk(1), sdk(9, "other")}, 1, true}, // 45 calls/s; the 9 run in another stage
+		"slow clients":  {[]scenario.Stream{sdk(2)}, 2, false},                 // 22.5 calls/s each
 		"mixed":         {[]scenario.Stream{sdk(2), sdk(3)}, 0, false},
 	} {
 		r := oneStageReport()
@@ -156,6 +159,7 @@ func TestPointRecordsClientCountAndUseOfStreaming(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// The database used 5 CPU seconds in 10 s, and 450 calls carried 9000 claims.
 		if p := m.Points[0]; p.Clients != c.clients || p.Streams != c.streams || p.DatabaseCPU != 0.5 || m.Levels[0].Calls != 0.05 {
 			t.Errorf("%s: point %+v, levels %+v; want %d clients, streams %v, 0.5 database cores and 0.05 calls per claim", name, p, m.Levels, c.clients, c.streams)
 		}

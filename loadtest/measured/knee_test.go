@@ -13,7 +13,8 @@ import (
 
 // The knee is the highest rate that a ramp sustained, and Broke is the rate at which it
 // failed, if it did. The test plans 20,000 claims/s from a run at 900/s. At 222 µs per
-// claim, that takes 7.4 vCPU at 60 % utilization. A knee near 900/s on two cores needs far more.
+// claim, that takes 7.4 vCPU at 60 % utilization. A knee of 900/s on two cores allows only
+// 270/s per vCPU at that utilization, so it takes 74. The plan rounds up to a power of two.
 func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -41,6 +42,7 @@ func TestOnlyAReachedKneeLimitsThePlan(t *testing.T) {
 }
 
 // A ramp that failed below a rate that the run sustained was disturbed by other processes.
+// Doubts lists such caveats.
 func TestContradictedKneeIsACaveat(t *testing.T) {
 	t.Parallel()
 	for broke, caveats := range map[float64]int{500: 1, 1000: 0} { // the run sustained 900/s

@@ -11,6 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The oracle watches a load test's requests and responses, and reports violations of the
+// service's guarantees. This file runs it against a model server with one injected bug.
+
 // bug is a way in which the model server breaks the contract.
 type bug int
 
@@ -110,15 +113,16 @@ func runRandomHistory(seed uint64, injected bug) (found []*oracle.Violation) {
 			c.respondAt += 3 * lease
 		}
 		if fence != 0 {
-			o.Completing(n)
+			o.Completing(n) // a completion is sent
 		} else {
-			o.Asking(n)
+			o.Asking(n) // a claim is sent
 			sends++
 			c.attempt[0], c.attempt[1] = byte(sends), byte(sends>>8)
 		}
 		calls = append(calls, c)
 	}
 	next := time.Duration(1)
+	// Clients send claims during the first second. The second one lets the calls finish.
 	for at := time.Duration(1); at < 2*time.Second; at += time.Millisecond {
 		calls = slices.DeleteFunc(calls, func(c *call) bool { return c.respondAt == 0 })
 		if at >= next && at < time.Second {
@@ -147,6 +151,7 @@ func runRandomHistory(seed uint64, injected bug) (found []*oracle.Violation) {
 			}
 		}
 	}
+	// Settle reports the events that were claimed but never granted.
 	o.Settle(oracle.All, func(n uint64) {
 		found = append(found, &oracle.Violation{Event: n, Rule: oracle.RuleOneWinner, What: "no winner"})
 	})

@@ -10,6 +10,10 @@ import (
 	"github.com/warifu/warifu/loadtest/oracle"
 )
 
+// The oracle watches a load test's requests and responses, and reports violations of the
+// service's guarantees. A fence is a fencing token. IN_DOUBT means that a lease expired without
+// a completion. An unprotected run is a handler that ran without a grant, during an outage.
+
 // result is the result that the holder of a fencing token stores for event n.
 func result(n uint64, fence int64) []byte { return fmt.Appendf(nil, "%d by %d", n, fence) }
 
@@ -29,6 +33,7 @@ func granted(sent, answered float64, fence int64) step {
 	return claim(sent, answered, oracle.Claim{Answer: oracle.Granted, Word: "GRANTED", Fence: fence, Attempt: [16]byte{byte(fence)}, Lease: 10 * time.Second})
 }
 
+// grantedTo is like granted, for a given attempt ID.
 func grantedTo(attempt byte, sent, answered float64, fence int64) step {
 	return claim(sent, answered, oracle.Claim{Answer: oracle.Granted, Word: "GRANTED", Fence: fence, Attempt: [16]byte{attempt}, Lease: 10 * time.Second})
 }
@@ -60,7 +65,8 @@ func afterCompletion(more ...step) []step {
 }
 
 // A row without a rule is a legal history. In the others, the last step breaks the rule,
-// and the violation's text contains wantText.
+// and the violation's text contains wantText. For example, granted(1, 2, 10) is a claim that
+// was sent at 1 s and granted at 2 s with fence 10, so its lease lasts until at least 11 s.
 func TestOracleFlagsExactlyTheIllegalHistories(t *testing.T) {
 	t.Parallel()
 	failed := func(sent, at float64) step { return answered(oracle.Failed, sent, at) }

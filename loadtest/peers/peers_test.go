@@ -47,6 +47,7 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	op, closeOp := RedisClaims(address, 1, sameKey)
 	defer func() { check(t, closeOp()) }()
 	claimTwice(t, op)
+	// doTwice stored its digest and result, and claimTwice only a marker. Both must expire.
 	for key, want := range map[string]string{"shop:a": "digestresult", sameKey(): "1"} {
 		value, err := reader.Do(ctx, reader.B().Get().Key(key).Build()).ToString()
 		check(t, err)
@@ -113,7 +114,8 @@ func TestNATSBaselineDeduplicates(t *testing.T) {
 	if out, err := exec.CommandContext(ctx, filepath.Join(root, ".ci/brokers"), "nats").CombinedOutput(); err != nil {
 		t.Fatalf("install nats-server: %v\n%s", err, out)
 	}
-	// Compiling the server takes a minute, so this go command delivers the broker tests' copy.
+	// NATSProgram would compile the server, which takes a minute. A fake go command gives it the
+	// broker tests' copy instead.
 	bin := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\nexec cp \"$NATS_SERVER\" \"$GOBIN\"\n"), 0o700))
 	t.Setenv("NATS_SERVER", filepath.Join(root, ".tools/brokers/nats/nats-server"))

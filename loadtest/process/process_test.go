@@ -32,6 +32,7 @@ func TestProcessRunsWithItsEnvironmentUntilStopped(t *testing.T) {
 	if err != nil || got != "hello" {
 		t.Errorf("output = %q, %v; want hello", got, err)
 	}
+	// Settle waits until the process is idle, and returns the CPU time that it used meanwhile.
 	spent, err := Settle(t.Context(), func() (float64, error) { return CPUSeconds(p.PID()) })
 	if err != nil || spent > 1 {
 		t.Errorf("CPU time of a sleeping process = %v s, %v; want at most 1 s", spent, err)

@@ -24,9 +24,11 @@ func (f fleet) name() string { return fmt.Sprintf("fleet-%d", f.clients) }
 
 // The first fleet sends large batches on streams, and the second tiny ones. The clients of the
 // third are too slow to open streams.
-var fleets = []fleet{{8, 5000}, {64, 2500}, {150, 1000}}
+var fleets = []fleet{{clients: 8, rate: 5000}, {clients: 64, rate: 2500}, {clients: 150, rate: 1000}}
 
-// The model is fitted without the fleets' stages, and gets only each fleet's size and rate.
+// The capacity model is fitted to a load test without the fleets' stages, and gets only each fleet's size
+// and rate. In the long form (`make proof`), it must predict their CPU use within cpuTolerance. The short
+// form only requires a positive prediction.
 func TestModelPredictsFleetCPU(t *testing.T) {
 	program := buildOrSkip(t)
 	stores := []string{capacity.StoreEmbedded, capacity.StorePostgreSQL}
@@ -84,7 +86,8 @@ func fleetScenario(t *testing.T, store string) string {
 	must(t, err)
 	must(t, file.Close())
 	steps := slices.DeleteFunc(calibrate.Stages, func(s scenario.Stage) bool { return s.Rate == 0 || s.WarmUp })
-	steps = steps[:12] // three rates for each kind of traffic; the others overload two cores
+	steps = steps[:12] // three rates for each of four kinds of traffic; the others overload two cores
+	// Insert one of the fixed rates after every four steps.
 	for i, rate := range []float64{4000, 12_000, 36_000} {
 		steps = slices.Insert(steps, 5*i+4, scenario.Stage{Name: "ramp", Rate: rate})
 	}

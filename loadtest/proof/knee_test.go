@@ -82,6 +82,7 @@ func (s *timeSlicedServer) fillUntilCompacted(t *testing.T, knee float64) report
 		if compacted && growth > 1.001 {
 			return before
 		}
+		// A compaction shrinks the tables by over a tenth, and a flush makes them grow again.
 		compacted = compacted || growth < 0.9
 	}
 	t.Fatal("the store was never compacted")

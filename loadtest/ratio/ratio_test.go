@@ -19,9 +19,9 @@ func TestSpreadOfReturnsMedianMinimumAndMaximum(t *testing.T) {
 		values []float64
 		want   Spread
 	}{
-		{"One", []float64{3}, Spread{3, 3, 3}},
-		{"Odd", []float64{5, 1, 3}, Spread{3, 1, 5}},
-		{"Even", []float64{4, 1, 2, 9}, Spread{3, 1, 9}},
+		{"one value", []float64{3}, Spread{3, 3, 3}},
+		{"odd count", []float64{5, 1, 3}, Spread{3, 1, 5}},
+		{"even count", []float64{4, 1, 2, 9}, Spread{3, 1, 9}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -50,8 +50,9 @@ func fakeSide(name string, turns *[]string, rates ...int64) Side {
 
 func discardProgress(string) {}
 
-// The first round is a warm-up and does not count. The median of the rounds' ratios is
-// 1.5, while the ratio of the sides' medians would be 1.
+// An experiment measures two sides in each round, and compares their rates. The first round is
+// a warm-up and does not count. The others have the ratios 100/50, 200/300 and 300/200. Their
+// median is 1.5, while the ratio of the sides' medians would be 1.
 func TestRunInterleavesSidesAndTakesRatiosPerRound(t *testing.T) {
 	t.Parallel()
 	var turns []string
@@ -90,6 +91,7 @@ func TestRunFailsIfASideFailsOrDoesNoWork(t *testing.T) {
 	}
 }
 
+// A budget is the lowest ratio that passes. A budget of 0 means that there is no target.
 func TestVerdictPassesOnlyAtOrAboveTheBudget(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -111,6 +113,8 @@ func TestFormatRateKeepsThreeSignificantDigits(t *testing.T) {
 	}
 }
 
+// Side a makes 30,000 operations in 2 s, and side b 10,000. A Floor is a target for one of a
+// side's extra figures.
 func TestTableAndCostsRenderResultsAsMarkdown(t *testing.T) {
 	t.Parallel()
 	r := &Result{
@@ -130,7 +134,9 @@ func TestTableAndCostsRenderResultsAsMarkdown(t *testing.T) {
 	if d := cmp.Diff(wantTable, Table([]*Result{r})); d != "" {
 		t.Errorf("table (-want +got):\n%s", d)
 	}
-	// The columns after the rate are p50 and p99 in ms, and then the CPU costs.
+	// After the rate come p50 and p99 in ms. Then come the CPU seconds per 1,000 operations of the
+	// client (0.9/30), the server (1.5/30), the database (1.2/30) and the server with its deferred
+	// work (1.8/30). The last column is the cores in use: (0.9 + 1.5) / 2 s.
 	wantRow := "| P0 | a | 15.0 k (15.0 k–15.0 k) | 1.50 | 9.0 (9.0–9.0) | 0.0300 | 0.0500 | 0.0400 | 0.0600 | 1.20 |\n"
 	if got := Costs([]*Result{r}); !strings.Contains(got, wantRow) {
 		t.Errorf("costs lack %q:\n%s", wantRow, got)

@@ -27,6 +27,8 @@ func findChange(t *testing.T, c *report.Comparison, stage string, q report.Quant
 	return report.Change{}
 }
 
+// The sample report has 4 stages and 3 thresholds, and each stage is compared in 8 quantities.
+// Apart marks a stage in which the two runs offered different rates.
 func TestReportComparedWithItselfHasNoChanges(t *testing.T) {
 	t.Parallel()
 	c := report.Compare(reporttest.Sample(), reporttest.Sample(), report.ToleranceDefault)
@@ -48,8 +50,9 @@ func TestReportComparedWithItselfHasNoChanges(t *testing.T) {
 	}
 }
 
-// Each row changes the "steady" stage, which has 20,000 claims. Only some quantities can
-// count as a regression.
+// Each row changes the "steady" stage, which has 20,000 claims and a median latency of 1 ms.
+// InTime counts the claims that were answered within the stage. Only some quantities can count
+// as a regression.
 func TestCompareGivesEachChangeItsTrendAndRatio(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -57,8 +60,8 @@ func TestCompareGivesEachChangeItsTrendAndRatio(t *testing.T) {
 		change     func(s *report.Stage)
 		quantity   report.Quantity
 		want       report.Trend
-		ratio      string
-		regression bool // at a limit of 20 %
+		ratio      string // "–" if there is none; empty if the row does not check it
+		regression bool   // at a limit of 20 %
 	}{
 		{"fewer answers", func(s *report.Stage) { s.Streams[0].InTime /= 2 }, report.QuantityAchieved, report.TrendWorse, "-50 %", true},
 		{"no answers", func(s *report.Stage) { s.Streams[0].InTime = 0 }, report.QuantityAchieved, report.TrendUnknown, "–", true},
@@ -98,6 +101,7 @@ func TestCompareGivesEachChangeItsTrendAndRatio(t *testing.T) {
 func TestCompareListsDifferencesBetweenTheSetups(t *testing.T) {
 	t.Parallel()
 	a, b := reporttest.Sample(), reporttest.Sample()
+	// These are the four differences of the setup: commit, machine, store and scenario.
 	b.Generator.Commit, b.Generator.CPU, b.Server.Store, b.Scenario.Stages[1].Rate = "f00d", "another", "postgresql", 2001
 	b.Stages[1].Name, b.Stages[3].Streams[0].Offered, b.Stages[3].Streams[0].InTime = "other", 9000, 1
 	b.Thresholds[0].Held, b.Thresholds[2].Text = false, "new"

@@ -19,7 +19,9 @@ func histogramOf(d time.Duration) (h latency.Histogram) {
 // Headroom shows whether the load generator may have limited a result. In the sample, a
 // stage lasts 10 s, the generator has 4 of the machine's 8 cores, and GeneratorCPU is in
 // seconds. IdleRate is the most arrivals per second that one core can generate, and Late
-// is how long after their due time arrivals started.
+// is how long after their due time arrivals started. The stage offers 2,000 arrivals a second,
+// which is 500 per core. Intended is the latency from the due time. HeadroomSuspect means that
+// the generator may have affected the result, and HeadroomBound that it limited the result.
 func TestHeadroomFlagsABusyOrLateGenerator(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond

@@ -93,7 +93,9 @@ func TestMergeRecomputesWhetherEachStageKeptUp(t *testing.T) {
 	}
 }
 
-// The processes' intervals end at different times, and process 1 skips a second.
+// The processes' intervals end at different times, and process 1 skips a second. Each interval
+// joins the nearest whole second, but at least the first. Counts add up, each process's offered
+// rate counts once, and the highest p99 wins.
 func TestMergeAlignsIntervalsToWholeSeconds(t *testing.T) {
 	t.Parallel()
 	all := processReports(2)
@@ -121,10 +123,12 @@ func TestMergeAlignsIntervalsToWholeSeconds(t *testing.T) {
 	for _, x := range m.Intervals {
 		got = append(got, second{x.At / time.Second, x.Answered, x.Waiting, x.Offered, x.IntendedP99, x.Decisions["GRANTED"], x.Arrivals})
 	}
+	// Second 1 merges the intervals that end at 1003, 400 and 990 ms: 10 + 1 + 2 answers.
 	want := []second{{1, 13, 3, 150, 7, 13, 13}, {2, 20, 1, 100, 9, 20, 20}, {3, 34, 2, 150, 8, 34, 34}, {4, 8, 1, 50, 2, 8, 8}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
+	// Usage samples have running totals: 13 after one second, and 13 + 20 + 34 after three.
 	if m.Usage[0].Answered != 13 || m.Usage[1].Answered != 67 {
 		t.Errorf("usage samples = %+v, want 13 and 67 answers from both processes", m.Usage)
 	}

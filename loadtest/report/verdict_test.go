@@ -24,7 +24,9 @@ func TestRunFailsOnAViolationMissedThresholdOrInterruption(t *testing.T) {
 		{"one violation", func(r *report.Report) { r.Violations = 1 }, false, "A guarantee was violated"},
 		{"many violations", func(r *report.Report) { r.Violations = 12345 }, false, "Guarantees were violated 12,345 times"},
 		{"it was interrupted", func(r *report.Report) { r.Interrupted = true }, false, "The run was interrupted. No guarantee was violated."},
+		// The generator can make only 500 arrivals a second per core, which is what a stage needs.
 		{"the generator was the limit", func(r *report.Report) { r.Generator.IdleRate = 500 }, true, "The generator limited some results."},
+		// The generator used 2.5 of its 4 cores during a stage of 10 s.
 		{"the generator is suspect", func(r *report.Report) { r.Stages[2].Costs.GeneratorCPU = 25 }, true, "The generator may have affected some results."},
 	} {
 		r := reporttest.Sample()

@@ -9,7 +9,8 @@ import (
 )
 
 // The repeat window is how long after its first claim an event can come again. With Zipf
-// keys that is the whole run: 4 steps that may each run twice, and 1 refining step.
+// keys that is the whole run: 4 steps that may each run twice, and 1 refining step, of a
+// minute each. drainMax is the time that the last calls get to finish.
 func TestRepeatWindowAllowsForARetryOfEveryRampStep(t *testing.T) {
 	t.Parallel()
 	s, err := scenario.Read(strings.NewReader(

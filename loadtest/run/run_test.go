@@ -226,7 +226,8 @@ thresholds:
 	})
 }
 
-// The server stalls once during the second step, which then runs again and keeps up.
+// The ramp has three steps. The server stalls once during the second, which then runs again and
+// keeps up. Knee.Broke is the rate at which the ramp gave up, or 0.
 func TestRampRetriesAStepThatFailedOnce(t *testing.T) {
 	t.Parallel()
 	const text = "name: t\nstreams: [{name: s, call: batch, work: claim}]\nstages: [{name: r, for: 2s, ramp: {from: 10, to: 40, steps: 3, refine: 0}}]\nknee: {p99: 200ms}\n"
@@ -283,6 +284,8 @@ stages: [{name: a, for: 4s, rate: 100}, {name: b, for: 4s, rate: 100}]
 		if err != nil {
 			t.Fatal(err)
 		}
+		// The shares are 1:3 in stage a and 1:3:4 in stage b, of this process's 50/s. Stream "own"
+		// sends half of its own 50/s.
 		for i, want := range [][]float64{{12.5, 37.5, 25, 0}, {6.25, 18.75, 25, 25}} {
 			for j, rate := range want {
 				s := &rep.Stages[i].Streams[j]
@@ -382,13 +385,13 @@ func TestServerCostIsTheDifferenceBetweenScrapes(t *testing.T) {
 		scrape func(n float64) (*scrape.Sample, error)
 		known  bool
 	}{
-		"counts": {func(n float64) (*scrape.Sample, error) {
+		"counters increase": {func(n float64) (*scrape.Sample, error) {
 			return &scrape.Sample{CPU: 100 + n, RPCs: 10 * n, Started: 1}, nil
 		}, true},
 		"restarted": {func(n float64) (*scrape.Sample, error) {
 			return &scrape.Sample{CPU: n, RPCs: 10 * n, Started: 1 + n}, nil
 		}, false},
-		"gone": {func(float64) (*scrape.Sample, error) { return nil, errors.New("gone") }, false},
+		"scrape fails": {func(float64) (*scrape.Sample, error) { return nil, errors.New("gone") }, false},
 	} {
 		withFakeServer(t, &fake.Server{Labels: loadTestLabels}, text, func(b *fixture) {
 			t, c := b.T, b.config

@@ -41,6 +41,9 @@ var sectionOrder = []string{
 	"stages", "curve", "time", "decisions", "errors", "promises", "thresholds", "faults", "costs", "resources", "headroom", "model", "setting", "caveats", "again",
 }
 
+// The expected texts are figures of reporttest.Sample, a passing run with a warm-up, a steady
+// stage, a ramp and one fault. The knee is the highest rate that the ramp sustained. "promises"
+// is the section on violated guarantees, and "again" has the command that repeats the run.
 func TestPageShowsVerdictAndEverySectionInOrder(t *testing.T) {
 	t.Parallel()
 	page := renderPage(t, reporttest.Sample())
@@ -230,6 +233,7 @@ func TestLongRunIsDownsampledAndKeepsItsWorstLatency(t *testing.T) {
 	if len(page) > 1<<20 {
 		t.Errorf("the page has %d bytes, want at most 1 MiB", len(page))
 	}
+	// A chart has at most 240 points, so each covers 42 of the 10,001 seconds.
 	if text := section(t, page, "time"); !strings.Contains(text, "77 s") || !strings.Contains(text, "Each point is 42 seconds") {
 		t.Error("the time section lacks the 77 s spike or the note on 42 seconds per point")
 	}
