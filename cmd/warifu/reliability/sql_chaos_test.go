@@ -36,6 +36,7 @@ func TestReplicasStayLinearizableUnderServerAndDatabaseFaults(t *testing.T) {
 	defer workers.drain()
 	for range soakScaled(1) {
 		for _, i := range clients.rng.Perm(len(chaosFaults)) {
+			t.Logf("fault: %s", chaosFaults[i].name)
 			clients.runRound(chaosSends, func() { chaosFaults[i].inject(c) })
 			c.endCallsToDeadServers()
 			if t.Failed() {
