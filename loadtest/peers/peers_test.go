@@ -19,6 +19,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(testdb.Run(m)) }
 
+// The baselines are the simple deduplication schemes that the benchmarks compare Warifu with.
 func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -46,13 +47,14 @@ func TestRedisBaselineIsDurableAndDeduplicates(t *testing.T) {
 	op, closeOp := RedisClaims(address, 1, sameKey)
 	defer func() { check(t, closeOp()) }()
 	claimTwice(t, op)
+	// doTwice stored its digest and result, and claimTwice only a marker. Both must expire.
 	for key, want := range map[string]string{"shop:a": "digestresult", sameKey(): "1"} {
 		value, err := reader.Do(ctx, reader.B().Get().Key(key).Build()).ToString()
 		check(t, err)
 		seconds, err := reader.Do(ctx, reader.B().Ttl().Key(key).Build()).AsInt64()
 		check(t, err)
 		if ttl := time.Duration(seconds) * time.Second; value != want || ttl < keyTTL-time.Hour || ttl > keyTTL {
-			t.Errorf("%s holds %q for %s", key, value, ttl)
+			t.Errorf("%s holds %q for %s, want %q for about %s", key, value, ttl, want, keyTTL)
 		}
 	}
 }
@@ -97,7 +99,7 @@ func TestPostgresBaselineDeduplicates(t *testing.T) {
 	for _, rows := range []string{"plain_events WHERE done AND result = 'result' AND", "events WHERE"} {
 		var n int
 		if err := conn.QueryRow(ctx, "SELECT count(*) FROM "+rows+" digest = 'digest'").Scan(&n); err != nil || n != 1 {
-			t.Errorf("%s: %d rows, %v", rows, n, err)
+			t.Errorf("%s: %d rows, %v; want 1", rows, n, err)
 		}
 	}
 }
@@ -112,7 +114,8 @@ func TestNATSBaselineDeduplicates(t *testing.T) {
 	if out, err := exec.CommandContext(ctx, filepath.Join(root, ".ci/brokers"), "nats").CombinedOutput(); err != nil {
 		t.Fatalf("install nats-server: %v\n%s", err, out)
 	}
-	// Compiling the server takes a minute, so this go command delivers the broker tests' copy.
+	// NATSProgram would compile the server, which takes a minute. A fake go command gives it the
+	// broker tests' copy instead.
 	bin := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\nexec cp \"$NATS_SERVER\" \"$GOBIN\"\n"), 0o700))
 	t.Setenv("NATS_SERVER", filepath.Join(root, ".tools/brokers/nats/nats-server"))
@@ -147,7 +150,7 @@ func doTwice(t *testing.T, do Do) {
 func claimTwice(t *testing.T, op measure.Op) {
 	t.Helper()
 	if n, err := op(t.Context(), 0); n != 1 || err != nil {
-		t.Fatalf("a new key: %d claims, %v", n, err)
+		t.Fatalf("first claim of a key = %d, %v; want 1 and no error", n, err)
 	}
 	if _, err := op(t.Context(), 0); err == nil {
 		t.Error("a repeated key was claimed again")

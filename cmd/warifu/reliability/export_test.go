@@ -9,14 +9,14 @@ import (
 )
 
 // This test is CPU-bound, so it does not run in parallel with the tests that generate load.
-func TestExportReadsFullSizePages(t *testing.T) {
+func TestExportIncludesTenantsAndConsumersBeyondOnePage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: makes 1,002 registry changes")
 	}
 	h := newHost(t)
-	cli := terminal{t: t, program: program, home: h.dir}
+	cli := terminal{t: t, program: currentProgram, home: h.dir}
 	var admin struct{ Key string }
-	cli.read(&admin, "keys", "bootstrap", "--data", h.data())
+	cli.runJSON(&admin, "keys", "bootstrap", "--data", h.dataDir())
 	cli.env = []string{"WARIFU_URL=" + h.start().url, "WARIFU_API_KEY=" + admin.Key}
 	apply := func(text string, flags ...string) string {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestExportReadsFullSizePages(t *testing.T) {
 	}
 	text := string(cli.run("export"))
 	if strings.Count(text, "- name: t") != rows || strings.Count(text, "- name: c") != rows {
-		t.Errorf("%d names, want %d", strings.Count(text, "- name: "), 2*rows)
+		t.Errorf("the export has %d tenants and %d consumers, want %d of each", strings.Count(text, "- name: t"), strings.Count(text, "- name: c"), rows)
 	}
 	if diff := apply(text, "--prune", "--dry-run"); !strings.Contains(diff, "no change") {
 		t.Errorf("the export differs from the installation: %s", diff)

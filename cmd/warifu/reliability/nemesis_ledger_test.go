@@ -8,6 +8,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// The nemesis test injects random failovers, pauses and locks. This file records those faults and what
+// the clients saw, so that the checker can decide afterwards whether a guarantee was broken.
+
 // period is a time span on the test's clock.
 type period struct{ from, until time.Time }
 
@@ -19,11 +22,12 @@ func (p period) overlaps(q period) bool { return !p.from.After(q.until) && !q.fr
 type failover struct {
 	period
 	lagSince time.Time // earlier commits survive; zero if all do
-	markedAt time.Time
+	markedAt time.Time // when a server detected the loss
 }
 
 func (f *failover) lossy() bool { return !f.lagSince.IsZero() }
 
+// heldLock is a database lock that the test held.
 type heldLock struct {
 	period
 	// blocksRecovery is set for a table lock after a failover. A server loads nothing from a new
@@ -31,7 +35,8 @@ type heldLock struct {
 	blocksRecovery bool
 }
 
-// acceptedMark allows TOO_OLD, from the given time on, for events up to its horizon.
+// acceptedMark records that an operator accepted the loss of commits in a failover. From that time
+// on, servers may refuse events that were created up to the horizon as TOO_OLD.
 type acceptedMark struct{ from, horizon time.Time }
 
 // request describes one delivery of an event.
@@ -45,10 +50,10 @@ type request struct {
 // grantedRun is a grant that a worker acted on.
 type grantedRun struct {
 	request
-	grant  warifu.Grant
-	began  time.Time
-	effect bool // otherwise the worker releases the grant
-	large  bool // the result is over the consumer's limit
+	grant   warifu.Grant
+	started time.Time
+	effect  bool // otherwise the worker releases the grant
+	large   bool // the result is over the consumer's limit
 }
 
 // finalAnswer is an answer after which a broker would not deliver the event again.
@@ -87,7 +92,7 @@ type keyProbe struct {
 // faultLedger records the faults and what clients saw, independently of the database. Its methods are
 // safe for concurrent use. The checker reads its fields after all writers have stopped.
 type faultLedger struct {
-	began time.Time
+	start time.Time
 
 	mu         sync.Mutex
 	failovers  []*failover
@@ -101,12 +106,12 @@ type faultLedger struct {
 }
 
 func newFaultLedger() *faultLedger {
-	return &faultLedger{began: time.Now(), violations: map[violationClass][]string{}}
+	return &faultLedger{start: time.Now(), violations: map[violationClass][]string{}}
 }
 
 // clock formats a time as the seconds since the start of the run.
 func (l *faultLedger) clock(at time.Time) string {
-	return fmt.Sprintf("%.2fs", at.Sub(l.began).Seconds())
+	return fmt.Sprintf("%.2fs", at.Sub(l.start).Seconds())
 }
 
 func (l *faultLedger) update(change func()) {

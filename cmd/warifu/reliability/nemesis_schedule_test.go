@@ -7,6 +7,10 @@ import (
 	"time"
 )
 
+// This file draws the random fault schedules of the nemesis test, which runs servers on a primary
+// and a standby database. The registry is the part of the database that holds consumers and API keys.
+// "The next name" is the name that the round's rename gives to the consumer.
+
 // action is one thing that the nemesis does.
 type action string
 
@@ -50,11 +54,12 @@ func drawSchedules(rng *rand.Rand, rounds int) (all []schedule) {
 	return all[:rounds]
 }
 
+// drawSchedule adds a random pause, lock, rename and key revocation around the given failover.
 func drawSchedule(rng *rand.Rand, failover action) schedule {
 	var s schedule
 	// add appends an action between least and most seconds after from, and returns its time.
 	add := func(a action, from time.Duration, least, most float64) time.Duration {
-		at := from + seconds(rng, least, most)
+		at := from + randomSeconds(rng, least, most)
 		s = append(s, step{at, a})
 		return at
 	}
@@ -86,7 +91,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 		unlocked = add(endLock, locked, 3.5, 5)
 	}
 	if rng.Float64() < 0.6 {
-		renamed := seconds(rng, 1.5, 6)
+		renamed := randomSeconds(rng, 1.5, 6)
 		if locked <= renamed && renamed <= unlocked {
 			renamed = unlocked // a rename reads the claims table, and would only time out
 		}
@@ -103,7 +108,7 @@ func drawSchedule(rng *rand.Rand, failover action) schedule {
 	return s
 }
 
-// seconds draws a duration between least and most seconds.
-func seconds(rng *rand.Rand, least, most float64) time.Duration {
+// randomSeconds draws a duration between least and most seconds.
+func randomSeconds(rng *rand.Rand, least, most float64) time.Duration {
 	return time.Duration((least + rng.Float64()*(most-least)) * float64(time.Second))
 }

@@ -20,33 +20,36 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )
 
-// replicatedSite is two servers on a PostgreSQL primary with one standby.
-type replicatedSite struct {
-	*site
+// replicatedInstallation is two servers on a PostgreSQL primary with one standby.
+type replicatedInstallation struct {
+	*installation
 	primary, standby *pgtest.Server
 	pooler           *pgtest.Pooler // nil: the store's URL names both hosts
 	servers          []*process
-	clients          []*team // one for each server
+	clients          []*tenantClient // one for each server
 }
 
-func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedSite {
+// newReplicatedInstallation starts the servers and creates the tenant acme. With pooled, they connect
+// through PgBouncer. With onHistoryLoss "mark", a server that detects lost commits sets a restore mark,
+// which refuses earlier events as RESTORED. With "alert" it only reports the loss.
+func newReplicatedInstallation(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedInstallation {
 	t.Helper()
-	keep := func(c io.Closer, err error) {
+	closeAtEnd := func(c io.Closer, err error) {
 		noError(t, err)
 		t.Cleanup(func() { noError(t, c.Close()) })
 	}
 	db := newEmptyDatabase(t)
-	r := &replicatedSite{primary: db.database}
+	r := &replicatedInstallation{primary: db.database}
 	var err error
 	r.standby, err = r.primary.NewStandby(t.Context())
-	keep(r.standby, err)
+	closeAtEnd(r.standby, err)
 	url := strings.Replace(db.url, r.primary.Addr(), r.standby.Addr()+","+r.primary.Addr(), 1)
 	if pooled {
 		r.pooler, err = r.primary.NewPooler(t.Context())
-		keep(r.pooler, err)
+		closeAtEnd(r.pooler, err)
 		url = r.pooler.URL(db.url)
 	}
-	r.site = newSite(t, url, 2)
+	r.installation = newInstallation(t, url, 2)
 	for _, h := range r.hosts {
 		h.set("store_conns", "6")
 		h.set("on_history_loss", onHistoryLoss)
@@ -55,40 +58,40 @@ func newReplicatedSite(t *testing.T, pooled bool, onHistoryLoss string, configur
 		}
 	}
 	r.run("migrate", "up", "--store", url)
-	r.servers = r.open()
+	r.servers = r.bootstrapAndStart()
 	r.change("tenants", "create", "acme")
-	r.clients = r.clientsWith(r.key("create", "--tenant", "acme", "--scope", "claim"))
+	r.clients = r.clientsWith(r.issueKey("create", "--tenant", "acme", "--scope", "claim"))
 	return r
 }
 
 // clientsWith returns a client for each server once that accepts the key.
-func (r *replicatedSite) clientsWith(key made) (clients []*team) {
+func (r *replicatedInstallation) clientsWith(key createdKey) (clients []*tenantClient) {
 	for _, p := range r.servers {
-		clients = append(clients, p.team(keyOf(key.Secret)))
+		clients = append(clients, p.clientWithKey(newKeyRef(key.Secret)))
 	}
 	awaitGrants(clients)
 	return clients
 }
 
 // awaitGrants waits for a registry change to reach each client's server.
-func awaitGrants(clients []*team) {
+func awaitGrants(clients []*tenantClient) {
 	for _, c := range clients {
-		poll.Eventually(c.t, "a new event is granted", func() bool { _, err := c.claim("orders"); return err == nil })
+		poll.Eventually(c.t, "a new event is granted", func() bool { _, err := c.claimNew("orders"); return err == nil })
 	}
 }
 
 // failOver replaces the primary with the stopped standby.
-func (r *replicatedSite) failOver() {
+func (r *replicatedInstallation) failOver() {
 	noError(r.t, errors.Join(r.primary.Kill(), r.standby.Start(), r.standby.Promote(r.t.Context())))
 	if r.pooler != nil {
 		noError(r.t, r.pooler.Redirect(r.t.Context(), r.standby))
 	}
 }
 
-// ackLedger records what clients were told, independently of the database.
+// ackLedger records the responses that clients got, independently of the database.
 type ackLedger struct {
 	t       *testing.T
-	clients []*team
+	clients []*tenantClient
 	// repeatedTimeouts counts the unknown outcomes of operations that already had one.
 	repeatedTimeouts, completions atomic.Int64
 	results                       sync.Map // event ID to acknowledged result
@@ -96,7 +99,7 @@ type ackLedger struct {
 
 // resend sends o to the servers in turn until one decides.
 func (l *ackLedger) resend(ctx context.Context, o op) reply {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+	ctx, cancel := context.WithTimeout(ctx, 2*waitTimeout)
 	defer cancel()
 	timedOut := false
 	for n := int(o.attempt[0]); ctx.Err() == nil; n++ {
@@ -112,7 +115,7 @@ func (l *ackLedger) resend(ctx context.Context, o op) reply {
 		case got.verdict != notApplied:
 			return got
 		}
-		time.Sleep(10 * lookPause)
+		time.Sleep(10 * pollInterval)
 	}
 	return reply{verdict: unknown}
 }
@@ -152,24 +155,27 @@ func (l *ackLedger) complete(ctx context.Context, o op) {
 	l.completions.Add(1)
 }
 
-func TestSynchronousFailoverUnderLoad(t *testing.T) {
+// The synchronous standby goes down twice under load, which blocks commits. The first time it
+// restarts, and the second time it replaces the primary.
+func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 	t.Parallel()
 	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, pooled, "mark")
-			noError(t, r.primary.RequireStandby(t.Context()))
-			r.run("doctor", "--store", r.store)
+			inst := newReplicatedInstallation(t, pooled, "mark")
+			noError(t, inst.primary.RequireStandby(t.Context()))
+			// `warifu doctor` checks the database's setup, and must pass before and after the failover.
+			inst.run("doctor", "--store", inst.store)
 
 			const workers = 8
-			l := &ackLedger{t: t, clients: r.clients}
+			acks := &ackLedger{t: t, clients: inst.clients}
 			var stop atomic.Bool
 			var load sync.WaitGroup
 			t.Cleanup(load.Wait)
 			for range workers {
 				load.Go(func() {
 					for !stop.Load() && !t.Failed() {
-						l.process(t.Context())
+						acks.process(t.Context())
 					}
 				})
 			}
@@ -177,83 +183,88 @@ func TestSynchronousFailoverUnderLoad(t *testing.T) {
 				until := counter.Load() + int64(by)
 				poll.Eventually(t, what, func() bool { return counter.Load() >= until || t.Failed() })
 			}
-			for _, repair := range []func(){func() { noError(t, r.standby.Start()) }, r.failOver} {
-				advance("events complete", &l.completions, times(100))
+			for _, repair := range []func(){func() { noError(t, inst.standby.Start()) }, inst.failOver} {
+				advance("events complete", &acks.completions, soakScaled(100))
 				// The workers may all be at redeliveries, which only read and so have no unknown
 				// outcome. A completion always writes, even while the circuit breaker is open.
-				granted := l.begin(t.Context())
-				noError(t, r.standby.Kill())
-				load.Go(func() { l.complete(t.Context(), granted) })
-				advance("a resend times out too", &l.repeatedTimeouts, 1)
+				granted := acks.begin(t.Context())
+				noError(t, inst.standby.Kill())
+				load.Go(func() { acks.complete(t.Context(), granted) })
+				advance("a resend times out too", &acks.repeatedTimeouts, 1)
 				repair()
 			}
-			advance("events complete on the new primary", &l.completions, times(100))
+			advance("events complete on the new primary", &acks.completions, soakScaled(100))
 			stop.Store(true)
 			load.Wait()
 
-			for event, result := range l.results.Range {
-				l.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
+			// Every acknowledged completion must be replayed with its result.
+			for event, result := range acks.results.Range {
+				acks.want(t.Context(), newAttempt(event.(string)), "DUPLICATE", result.(string))
 			}
-			t.Logf("%d completions, %d repeated timeouts", l.completions.Load(), l.repeatedTimeouts.Load())
-			for _, p := range r.servers {
+			t.Logf("%d completions, %d repeated timeouts", acks.completions.Load(), acks.repeatedTimeouts.Load())
+			for _, p := range inst.servers {
 				if !strings.Contains(p.metrics(), "\nwarifu_history_lost_total 0\n") {
 					t.Errorf("a lossless failover was reported as a loss:\n%s", p.Tail())
 				}
 			}
-			r.run("doctor", "--store", r.store)
+			inst.run("doctor", "--store", inst.store)
 		})
 	}
 }
 
-func TestLossyFailover(t *testing.T) {
+// The standby misses 50 completions and a key revocation, and is then promoted. The servers must raise
+// a finding, which is a problem report for operators. Under the policy "mark", the lost events must
+// also be refused until an operator accepts the loss.
+func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 	t.Parallel()
 	for _, policy := range []string{"alert", "mark"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			r := newReplicatedSite(t, policy == "mark", policy)
-			leaked := r.key("create", "--tenant", "acme", "--scope", "claim")
-			revoked := r.clientsWith(leaked)
-			rejected := func(c *team) bool {
-				_, err := c.claim("orders")
+			// The "mark" case also goes through PgBouncer.
+			inst := newReplicatedInstallation(t, policy == "mark", policy)
+			leaked := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
+			revoked := inst.clientsWith(leaked)
+			rejected := func(c *tenantClient) bool {
+				_, err := c.claimNew("orders")
 				return connect.CodeOf(err) == connect.CodeUnauthenticated
 			}
-			noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
-			noError(t, r.standby.Kill())
+			noError(t, inst.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+			noError(t, inst.standby.Kill())
 
-			l := &ackLedger{t: t, clients: r.clients}
+			acks := &ackLedger{t: t, clients: inst.clients}
 			for range 50 {
-				l.process(t.Context())
+				acks.process(t.Context())
 			}
-			r.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
+			inst.change("keys", "revoke", leaked.Key.ID, "--tenant", "acme")
 			poll.Eventually(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
-			r.failOver()
+			inst.failOver()
 
 			if policy == "mark" {
-				l.wantRestored()
+				acks.wantRestored()
 			}
-			for i, p := range r.servers {
+			for i, p := range inst.servers {
 				poll.Eventually(t, "the server reports the loss and reloads its keys", func() bool {
 					m := p.metrics()
 					return strings.Contains(m, "\nwarifu_history_lost_total 1\n") && !strings.Contains(m, "\nwarifu_registry_restored_total 0\n")
 				})
 				if !rejected(revoked[i]) {
-					t.Errorf("server %d forgot the revocation", i)
+					t.Errorf("server %d accepts the revoked key after the failover", i)
 				}
 			}
 			var findings string
 			poll.Eventually(t, "there is a finding", func() bool {
-				findings = string(r.run("findings", "list", "-o", "json"))
+				findings = string(inst.run("findings", "list", "-o", "json"))
 				return strings.Contains(findings, "history_lost")
 			})
 			if strings.Count(findings, "history_lost") != 1 || !strings.Contains(findings, `from`) || !strings.Contains(findings, `until`) {
 				t.Errorf("want one finding with the interval: %s", findings)
 			}
-			newTerminal(t, program).mustFail("new_timeline", "doctor", "--store", r.store)
+			newTerminal(t, currentProgram).mustFail("new_timeline", "doctor", "--store", inst.store)
 			if policy == "mark" {
-				r.change("restore", "accept")
-				awaitGrants(r.clients)
+				inst.change("restore", "accept")
+				awaitGrants(inst.clients)
 			}
-			l.process(t.Context())
+			acks.process(t.Context())
 		})
 	}
 }
@@ -267,7 +278,7 @@ func (l *ackLedger) wantRestored() {
 			poll.Eventually(l.t, fmt.Sprint(o, " is refused as RESTORED"), func() bool {
 				res, err := c.Claim(l.t.Context(), o.claim())
 				if err == nil {
-					l.t.Fatalf("a lost event got %v", res)
+					l.t.Fatalf("a lost event got %v, want RESTORED", res)
 				}
 				return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
 			})
@@ -275,20 +286,20 @@ func (l *ackLedger) wantRestored() {
 	}
 }
 
-// The frozen server's own commits all survive, so only the other server's mark tells it of the loss.
+// The frozen server's own commits all survive, so it learns of the loss only from the other's mark.
 func TestServerThatMissedALossGrantsNoLostEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
-	r.servers[1].MustSignal(t, syscall.SIGSTOP)
-	noError(t, r.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
-	noError(t, r.standby.Kill())
-	l := &ackLedger{t: t, clients: r.clients[:1]}
+	inst := newReplicatedInstallation(t, false, "mark")
+	inst.servers[1].MustSignal(t, syscall.SIGSTOP)
+	noError(t, inst.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
+	noError(t, inst.standby.Kill())
+	acks := &ackLedger{t: t, clients: inst.clients[:1]}
 	for range 5 {
-		l.process(t.Context())
+		acks.process(t.Context())
 	}
-	r.failOver()
-	l.wantRestored()
-	r.servers[1].MustSignal(t, syscall.SIGCONT)
-	l.clients = r.clients[1:]
-	l.wantRestored()
+	inst.failOver()
+	acks.wantRestored()
+	inst.servers[1].MustSignal(t, syscall.SIGCONT)
+	acks.clients = inst.clients[1:]
+	acks.wantRestored()
 }

@@ -9,29 +9,31 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// Another database session locks a row of the tenant acme. Calls on that key must get OVERLOADED, even
+// under FAIL_OPEN, because a lock is no outage. The other tenant's calls must keep succeeding.
 func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, newDatabase(t).url, 1)
-	server := s.open()[0]
-	tenant := func(name string) *team {
-		s.change("tenants", "create", name)
-		return server.team(keyOf(s.key("create", "--tenant", name, "--scope", "claim").Secret))
+	inst := newInstallation(t, newDatabase(t).url, 1)
+	server := inst.bootstrapAndStart()[0]
+	tenant := func(name string) *tenantClient {
+		inst.change("tenants", "create", name)
+		return server.clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", name, "--scope", "claim").Secret))
 	}
 	locked, other := tenant("acme"), tenant("globex")
-	s.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
-	o, err := locked.claim("orders")
+	inst.change("consumers", "put", "orders", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
+	o, err := locked.claimNew("orders")
 	noError(t, err)
 	o.kind = releaseCall // so that a claim has to write the row
 	_, err = send(t.Context(), locked, o)
 	noError(t, err)
 
-	holder, err := pgx.Connect(t.Context(), s.store)
+	holder, err := pgx.Connect(t.Context(), inst.store)
 	noError(t, err)
 	defer holder.Close(context.Background()) //nolint:errcheck // the test is over
 	_, err = holder.Exec(t.Context(), "BEGIN; SELECT FROM claims FOR UPDATE")
 	noError(t, err)
 
-	neighbours := newCrew("orders", other)
+	otherLoad := startLoad("orders", other)
 	for range 10 {
 		_, claimErr := locked.Claim(t.Context(), newAttempt(o.event).claim())
 		for _, err := range []error{claimErr, locked.complete(o)} {
@@ -39,10 +41,10 @@ func TestALockedRowDoesNotAffectAnotherTenant(t *testing.T) {
 				t.Errorf("the locked key: got %v, want OVERLOADED", err)
 			}
 		}
-		neighbours.task(t)
+		otherLoad.awaitProgress(t)
 	}
-	if err := neighbours.end(); err != nil {
-		t.Errorf("the other tenant: %v", err)
+	if err := otherLoad.stop(); err != nil {
+		t.Errorf("a call of the other tenant failed: %v", err)
 	}
 	_, err = holder.Exec(t.Context(), "ROLLBACK")
 	noError(t, err)

@@ -5,48 +5,54 @@ import (
 	"testing"
 )
 
+// A rename makes the new name an alias of the consumer. If a failover lost the alias, "sales" would
+// be a new consumer with no records, and completed events would run again. After a failover that loses
+// commits, a server sets a restore mark, which refuses earlier events as RESTORED until an operator
+// accepts the loss.
 func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
-	r := newReplicatedSite(t, false, "mark")
-	admin := r.operatorAt(r.servers[0])
+	inst := newReplicatedInstallation(t, false, "mark")
+	admin := inst.operatorAt(inst.servers[0])
 	admin.change("consumers", "put", "orders", "--tenant", "acme")
-	// An accepted mark does not cover an undated event, so only its record protects it.
+	// An accepted mark does not cover an event without an event time, so only its record protects it.
 	undated, dated := testEvent{consumer: "orders", id: "undated"}, datedEvent("dated")
-	r.clients[0].mustRun(undated)
-	r.clients[0].mustRun(dated)
+	inst.clients[0].mustRun(undated)
+	inst.clients[0].mustRun(dated)
 	redeliver := func(when string, want ...string) {
-		for _, client := range r.clients {
+		for _, client := range inst.clients {
 			client.wantDecision(when, undated.as("sales"), want...)
 			client.wantDecision(when, dated.as("sales"), want...)
 		}
 	}
-	r.startLag()
-	for range 8 { // the revision then goes back, so that the servers reload at once
+	inst.startLag() // the standby misses all later commits
+	for range 8 {   // losing these lowers the settings' revision, so the servers reload at once
 		admin.changeRegistry()
 	}
 	admin.change("consumers", "rename", "orders", "sales", "--tenant", "acme")
 	redeliver("before the failover", "DUPLICATE")
 
-	r.promote()
+	inst.promote()
 	admin.awaitOpenMark()
 	redeliver("under the open mark", "DUPLICATE", "RESTORED")
-	admin.accept()
-	awaitGrants(r.clients)
+	admin.acceptMark()
+	awaitGrants(inst.clients)
 	redeliver("after the acceptance", "DUPLICATE")
 
 	// A server that starts later has only the database's copy of the alias.
-	started := r.hosts[1].start().team(r.clients[0].key)
+	started := inst.hosts[1].start().clientWithKey(inst.clients[0].key)
 	started.wantDecision("on a new server", undated.as("sales"), "DUPLICATE")
 }
 
+// A paused server misses the rename of "orders" to "sales". Its cache may still hold an earlier
+// consumer "sales", which has since been deleted.
 func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 	t.Parallel()
 	for name, declared := range map[string]bool{"the server missed the deletion": true, "the server loaded the deletion": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, newDatabase(t).url, 2)
-			servers := s.open()
-			admin := s.operatorAt(servers[0])
+			inst := newInstallation(t, newDatabase(t).url, 2)
+			servers := inst.bootstrapAndStart()
+			admin := inst.operatorAt(servers[0])
 			admin.change("tenants", "create", "acme")
 			admin.change("consumers", "put", "orders", "--tenant", "acme")
 			admin.change("consumers", "put", "sales", "--tenant", "acme")
@@ -55,8 +61,8 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 				deleteName()
 			}
 			// A server that accepts this key has loaded all earlier changes.
-			stale := servers[1].team(keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret))
-			awaitGrants([]*team{stale})
+			stale := servers[1].clientWithKey(newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret))
+			awaitGrants([]*tenantClient{stale})
 			done := datedEvent("done")
 			stale.mustRun(done)
 
@@ -64,7 +70,7 @@ func TestStaleServerFollowsARenameToADeletedName(t *testing.T) {
 			if declared {
 				deleteName()
 			}
-			admin.insist("consumers", "rename", "orders", "sales", "--tenant", "acme")
+			admin.changeWithRetry("consumers", "rename", "orders", "sales", "--tenant", "acme")
 			// Several claims race with the reload that the server starts as it wakes.
 			var waits []func()
 			for range 8 {

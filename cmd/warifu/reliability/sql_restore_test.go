@@ -9,27 +9,30 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
+// pg_restore rolls the database back past ten completions, while the server is running or stopped.
+// The server must set a restore mark, which refuses those events as RESTORED. The diagnostic command
+// `warifu doctor` must fail and point to a runbook.
 func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 	t.Parallel()
 	for name, stopped := range map[string]bool{"running": false, "stopped": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := newEmptyDatabase(t)
-			db.migrate(program)
-			s := newSite(t, db.url, 1)
-			h := s.hosts[0]
+			db.migrate(currentProgram)
+			inst := newInstallation(t, db.url, 1)
+			h := inst.hosts[0]
 			h.set("on_history_loss", "mark")
-			server := s.open()[0]
-			s.change("tenants", "create", "acme")
-			key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
-			l := &ackLedger{t: t, clients: []*team{server.team(key)}}
-			awaitGrants(l.clients)
-			wantDoctorFails := func() { newTerminal(t, program).mustFail("runbook", "doctor", "--store", db.url) }
+			server := inst.bootstrapAndStart()[0]
+			inst.change("tenants", "create", "acme")
+			key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+			acks := &ackLedger{t: t, clients: []*tenantClient{server.clientWithKey(key)}}
+			awaitGrants(acks.clients)
+			wantDoctorFails := func() { newTerminal(t, currentProgram).mustFail("runbook", "doctor", "--store", db.url) }
 
 			dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
 			noError(t, err)
 			for range 10 {
-				l.process(t.Context())
+				acks.process(t.Context()) // claims and completes a new event
 			}
 			if stopped {
 				server.Kill()
@@ -43,25 +46,27 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			})
 			if stopped {
 				wantDoctorFails()
-				l.clients[0] = h.start().team(key)
+				acks.clients[0] = h.start().clientWithKey(key)
 			}
-			l.wantRestored()
+			acks.wantRestored() // redelivers the ten events
 			wantDoctorFails()
 		})
 	}
 }
 
+// The dump lacks nothing, but the server cannot know that, so it sets a restore mark. An event from
+// before the restore gets RESTORED until an operator withdraws the mark.
 func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	t.Parallel()
 	db := newEmptyDatabase(t)
-	db.migrate(program)
-	s := newSite(t, db.url, 1)
-	s.hosts[0].set("on_history_loss", "mark")
-	server := s.open()[0]
-	s.change("tenants", "create", "acme")
-	key := keyOf(s.key("create", "--tenant", "acme", "--scope", "claim").Secret)
-	client := server.team(key)
-	awaitGrants([]*team{client})
+	db.migrate(currentProgram)
+	inst := newInstallation(t, db.url, 1)
+	inst.hosts[0].set("on_history_loss", "mark")
+	server := inst.bootstrapAndStart()[0]
+	inst.change("tenants", "create", "acme")
+	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	client := server.clientWithKey(key)
+	awaitGrants([]*tenantClient{client})
 	queued := newAttempt("queued").claim()
 	queued.EventTime = timestamppb.Now()
 	dump, err := db.database.Run(t.Context(), nil, "pg_dump", "--format=custom", db.url)
@@ -74,11 +79,11 @@ func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	poll.Eventually(t, "the event waits", func() bool {
 		res, err := client.Claim(t.Context(), queued)
 		if err == nil {
-			t.Fatalf("got %v", res)
+			t.Fatalf("an event from before the restore got %v, want RESTORED", res)
 		}
 		return reasonOf(err) == warifuv1.Reason_REASON_RESTORED
 	})
-	s.change("restore", "withdraw")
+	inst.change("restore", "withdraw")
 	poll.Eventually(t, "the event is granted", func() bool {
 		res, _ := client.Claim(t.Context(), queued)
 		return res.GetDecision() == warifuv1.Decision_DECISION_GRANTED

@@ -7,21 +7,23 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// TestUpgradeCopyLocksOutTheRelease copies a store that the released version wrote
-// to a database and back. That version must not serve or migrate either source,
-// and the current version must read the last target.
+// The test copies a store that the released version wrote to a database and back. A copy retires
+// its source, so that version must refuse to serve or migrate either source. The current version
+// must read the last target.
 func TestUpgradeCopyLocksOutTheRelease(t *testing.T) {
 	t.Parallel()
-	fromEach(t, append([]string{firstRelease}, sinceProxy...), upgradeCopy)
+	forEachVersion(t, append([]string{firstRelease}, sinceProxy...), checkCopyLocksOutRelease)
 }
 
-func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
+func checkCopyLocksOutRelease(t *testing.T, old *version) { //nolint:thelper // a subtest
 	home := t.TempDir()
-	released, current := terminal{t, old.program, nil, home}, terminal{t, program, nil, home}
+	released, current := terminal{t: t, program: old.program, home: home}, terminal{t: t, program: currentProgram, home: home}
+	// The source of a copy gets a negative format or schema version. The first release fails with an
+	// error that contains reason.
 	wantRefusal := func(reason string, args ...string) {
 		t.Helper()
 		if old.commit != firstRelease {
-			reason = "warifu store copy" // later versions recognize the marker
+			reason = "warifu store copy" // later versions name the cause
 		}
 		released.mustFail(reason, args...)
 	}
@@ -35,6 +37,7 @@ func upgradeCopy(t *testing.T, old *version) { //nolint:thelper // a subtest
 	wantRefusal("format -", append(serve, "pebble:first")...)
 	wantRefusal("lease", "migrate", "up", "--store", database)
 	wantRefusal("version -", append(serve, database)...)
+	// A backup that verifies shows that the current version can read the last copy.
 	current.run("backup", "backup", "--data", "last")
 	current.run("backups", "verify", "backup")
 }

@@ -18,223 +18,222 @@ import (
 	"github.com/warifu/warifu/internal/poll"
 )
 
-// TestUpgradePlatform has operators work with the commands of both versions, at
-// servers of both, in every stage of an upgrade and of the way back: what one
-// declares the other finds declared, and every server of either obeys it.
-func TestUpgradePlatform(t *testing.T) {
+// At every stage of a rolling upgrade and its rollback, the test makes admin changes with the CLI of
+// both versions. Each CLI must see the other's changes, and every server must apply them.
+func TestUpgradeKeepsAdminChangesCompatibleAcrossVersions(t *testing.T) {
 	t.Parallel()
-	fromEach(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		database := newEmptyDatabase(t)
 		database.migrate(old.program)
-		y := newYard(t, newSite(t, database.url, upgradeServers), old)
-		y.days(old.program)
-		database.migrate(program)
-		y.days(old.program)
-		for _, next := range []string{program, old.program} {
-			for i := range y.servers {
-				y.replace(i, next)
-				y.days(old.program, program)
+		inst := newUpgradeFixture(t, newInstallation(t, database.url, upgradeServers), old)
+		inst.exercise(old.program)
+		database.migrate(currentProgram)
+		inst.exercise(old.program)
+		for _, next := range []string{currentProgram, old.program} {
+			for i := range inst.servers {
+				inst.replace(i, next)
+				inst.exercise(old.program, currentProgram)
 			}
 		}
 	})
 }
 
-// yard is a site in the middle of an upgrade.
-type yard struct {
-	*site
-	old     *version
-	servers []*process
-	opsKey  string // a file
-	day     int
-	keys    []made // of the tenant, all of which work
-	onces   []once
+// upgradeFixture is an installation whose servers can run different versions.
+type upgradeFixture struct {
+	*installation
+	old          *version
+	servers      []*process
+	adminKeyFile string // the file with the platform admin key
+	round        int
+	keys         []createdKey // the tenant's valid keys
+	onceRuns     []onceRun
 }
 
-// once is what a command printed when its event was new.
-type once struct{ event, printed string }
+// onceRun is the output of `warifu once` for a new event, which later runs must replay.
+type onceRun struct{ event, printed string }
 
-func newYard(t *testing.T, s *site, old *version) *yard {
+func newUpgradeFixture(t *testing.T, s *installation, old *version) *upgradeFixture {
 	t.Helper()
-	y := &yard{site: s, old: old, opsKey: filepath.Join(s.home, "ops.key")}
-	place := []string{"--data", s.hosts[0].data()}
+	inst := &upgradeFixture{installation: s, old: old, adminKeyFile: filepath.Join(s.home, "ops.key")}
+	storeFlags := []string{"--data", s.hosts[0].dataDir()}
 	if s.store != "" {
-		place = []string{"--store", s.store}
+		storeFlags = []string{"--store", s.store}
 	}
 	var first struct{ Key string }
-	boot := append([]string{"keys", "bootstrap", "--reason", "a test", "-o", "json"}, place...)
-	if out := y.at(old.program, nil, "").run(boot...); json.Unmarshal(out, &first) != nil || first.Key == "" {
-		t.Fatalf("no first key: %s", out)
+	boot := append([]string{"keys", "bootstrap", "--reason", "a test", "-o", "json"}, storeFlags...)
+	if out := inst.cli(old.program, nil, "").run(boot...); json.Unmarshal(out, &first) != nil || first.Key == "" {
+		t.Fatalf("keys bootstrap printed %s, want a key", out)
 	}
-	y.write(y.opsKey, first.Key)
-	y.seal()
+	inst.write(inst.adminKeyFile, first.Key)
+	inst.enableEncryption()
 	for _, h := range s.hosts {
 		h.program = old.program
-		y.servers = append(y.servers, h.start())
+		inst.servers = append(inst.servers, h.start())
 	}
-	return y
+	return inst
 }
 
-// seal has all servers keep results sealed, under one key.
-func (y *yard) seal() {
-	y.t.Helper()
-	key := filepath.Join(y.home, "seal.key")
-	secret := sha256.Sum256([]byte(y.home))
-	y.write(key, hex.EncodeToString(secret[:]))
-	for _, h := range y.hosts {
+// enableEncryption makes all servers encrypt results at rest, with the same key.
+func (inst *upgradeFixture) enableEncryption() {
+	inst.t.Helper()
+	key := filepath.Join(inst.home, "seal.key")
+	secret := sha256.Sum256([]byte(inst.home))
+	inst.write(key, hex.EncodeToString(secret[:]))
+	for _, h := range inst.hosts {
 		h.set("seal_key_files", "k1="+key)
 	}
 }
 
-func (y *yard) write(file, text string) {
-	y.t.Helper()
+func (inst *upgradeFixture) write(file, text string) {
+	inst.t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		y.t.Fatal(err)
+		inst.t.Fatal(err)
 	}
 }
 
-// replace ends a server in order and starts another version of it.
-func (y *yard) replace(i int, program string) {
-	y.t.Helper()
-	y.servers[i].mustStop()
-	y.hosts[i].program = program
-	y.servers[i] = y.hosts[i].start()
+// replace stops a server gracefully, and starts the given version in its place.
+func (inst *upgradeFixture) replace(i int, program string) {
+	inst.t.Helper()
+	inst.servers[i].mustStop()
+	inst.hosts[i].program = program
+	inst.servers[i] = inst.hosts[i].start()
 }
 
-// at is a terminal; nil: at no server.
-func (y *yard) at(program string, p *process, keyFile string) terminal {
+// cli returns a terminal that runs program against the server p, or offline if p is nil.
+func (inst *upgradeFixture) cli(program string, p *process, keyFile string) terminal {
 	var env []string
 	if p != nil {
 		env = append(env, "WARIFU_URL="+p.url, "WARIFU_API_KEY_FILE="+keyFile)
 	}
-	return terminal{y.t, program, env, y.home}
+	return terminal{inst.t, program, env, inst.home}
 }
 
-// days are days of operators, each with the commands of a version, and in turns at
-// one of the servers.
-func (y *yard) days(programs ...string) {
-	y.t.Helper()
+// exercise runs a round of admin changes with each of the given CLIs, rotating through the servers.
+// It then checks that all earlier keys work and all earlier results replay.
+func (inst *upgradeFixture) exercise(programs ...string) {
+	inst.t.Helper()
 	for i, own := range programs {
-		other := y.old.program
+		other := inst.old.program
 		if own == other && len(programs) > 1 {
-			other = program
+			other = currentProgram
 		}
-		server := y.servers[(y.day+i)%len(y.servers)]
-		y.work(y.at(own, server, y.opsKey), y.at(other, server, y.opsKey))
-		y.day++
+		server := inst.servers[(inst.round+i)%len(inst.servers)]
+		inst.changeAndVerify(inst.cli(own, server, inst.adminKeyFile), inst.cli(other, server, inst.adminKeyFile))
+		inst.round++
 	}
-	for _, k := range y.keys { // what was declared before is still so
-		for _, p := range y.servers {
-			y.mustWork(p, k)
+	for _, k := range inst.keys {
+		for _, p := range inst.servers {
+			inst.requireKeyWorks(p, k)
 		}
 	}
-	y.mustReplayOnces(programs)
+	inst.requireReplays(programs)
 }
 
-// work declares a policy and a key with one version of the commands, and looks at
-// both with another.
-func (y *yard) work(own, other terminal) {
-	y.t.Helper()
-	lease := time.Duration(20+y.day) * time.Second
-	file := filepath.Join(y.home, "declared.yaml")
-	y.write(file, fmt.Sprintf(`tenants:
+// changeAndVerify changes a policy and creates a key with one version of the CLI, and checks both
+// with the other.
+func (inst *upgradeFixture) changeAndVerify(own, other terminal) {
+	inst.t.Helper()
+	lease := time.Duration(20+inst.round) * time.Second
+	file := filepath.Join(inst.home, "declared.yaml")
+	inst.write(file, fmt.Sprintf(`tenants:
   - name: acme
     note: day %d
     consumers:
       - {name: orders, redelivery_window: 4h, on_lease_loss: HOLD, lease_default: %s, labels: [stock]}
       - {name: invoices, redelivery_window: 4h, event_time_required: true, on_too_old: REFUSE}
-`, y.day, lease))
-	apply := func(x terminal, want int) {
-		y.t.Helper()
+`, inst.round, lease))
+	apply := func(x terminal, changesMax int) {
+		inst.t.Helper()
 		var steps []struct{ Done bool }
 		out := x.run("apply", "-f", file, "--reason", "a test", "--yes", "-o", "json")
-		if err := json.Unmarshal(out, &steps); err != nil || len(steps) < min(want, 1) || len(steps) > want {
-			y.t.Errorf("day %d: apply made %s, %v; want at most %d changes", y.day, out, err, want)
+		if err := json.Unmarshal(out, &steps); err != nil || len(steps) < min(changesMax, 1) || len(steps) > changesMax {
+			inst.t.Errorf("round %d: apply printed %s, %v; want at most %d changes, and some if that is above 0", inst.round, out, err, changesMax)
 		}
 	}
-	const both = 3 // a tenant and its consumers
-	apply(own, both)
-	apply(other, 0)
-	y.mustObey(lease)
-	k := own.key("create", "--tenant", "acme", "--scope", "claim,read")
-	if len(y.keys) > 0 { // and the one before is replaced, by the other version
-		last := &y.keys[len(y.keys)-1]
-		*last = other.key("rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h")
+	const declaredObjects = 3 // a tenant and its consumers
+	apply(own, declaredObjects)
+	apply(other, 0) // the other version finds nothing left to change
+	inst.requirePolicy(lease)
+	k := own.issueKey("create", "--tenant", "acme", "--scope", "claim,read")
+	if len(inst.keys) > 0 { // the other version rotates the previous key
+		last := &inst.keys[len(inst.keys)-1]
+		*last = other.issueKey("rotate", last.Key.ID, "--tenant", "acme", "--overlap", "1h")
 	}
-	y.keys = append(y.keys, k)
+	inst.keys = append(inst.keys, k)
 	entries := bytes.Count(other.run("audit", "list", "--tenant", "acme", "-o", "json", "--limit", "1000"), []byte(`"a test"`))
-	if least := 2 * (y.day + 1); entries < least {
-		y.t.Errorf("day %d: the audit log has %d entries, and %d or more changes were made", y.day, entries, least)
+	// Each round has changed at least the policy and one key.
+	if least := 2 * (inst.round + 1); entries < least {
+		inst.t.Errorf("round %d: the audit log has %d entries, want at least %d", inst.round, entries, least)
 	}
-	y.doOnce(own, k)
+	inst.runOnce(own, k)
 }
 
-// mustObey waits until all servers have a policy, and each gives it the same version.
-func (y *yard) mustObey(lease time.Duration) {
-	y.t.Helper()
-	if len(y.keys) == 0 { // nobody could ask on the first day
+// requirePolicy waits until all servers have the new default lease, with the same policy version.
+func (inst *upgradeFixture) requirePolicy(lease time.Duration) {
+	inst.t.Helper()
+	if len(inst.keys) == 0 { // the first round has no key to query with
 		return
 	}
-	key := keyOf(y.keys[0].Secret)
+	key := newKeyRef(inst.keys[0].Secret)
 	versions := map[string]bool{}
-	for _, p := range y.servers {
-		m := p.team(key)
-		poll.Eventually(y.t, "a default lease of "+lease.String(), func() bool {
-			got, err := m.GetPolicy(y.t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
+	for _, p := range inst.servers {
+		client := p.clientWithKey(key)
+		poll.Eventually(inst.t, "a default lease of "+lease.String(), func() bool {
+			got, err := client.GetPolicy(inst.t.Context(), &warifuv1.GetPolicyRequest{Consumer: "orders"})
 			if err != nil {
-				y.t.Fatal(err)
+				inst.t.Fatal(err)
 			}
-			is := got.GetPolicy().GetLeaseDefault().AsDuration() == lease
-			if is {
+			current := got.GetPolicy().GetLeaseDefault().AsDuration() == lease
+			if current {
 				versions[got.GetVersion()] = true
 			}
-			return is
+			return current
 		})
 	}
 	if len(versions) != 1 {
-		y.t.Errorf("day %d: one policy has the versions %v", y.day, versions)
+		inst.t.Errorf("round %d: policy versions = %v, want the same on all servers", inst.round, versions)
 	}
 }
 
-// mustWork claims and completes with a key, soon.
-func (y *yard) mustWork(p *process, k made) {
-	y.t.Helper()
-	m := p.team(keyOf(k.Secret))
+// requireKeyWorks waits until the server accepts the key, and completes a claim with it.
+func (inst *upgradeFixture) requireKeyWorks(p *process, k createdKey) {
+	inst.t.Helper()
+	client := p.clientWithKey(newKeyRef(k.Secret))
 	var o op
-	poll.Eventually(y.t, "a key works", func() (works bool) {
+	poll.Eventually(inst.t, "a key works", func() (works bool) {
 		var err error
-		o, err = m.claim("orders")
+		o, err = client.claimNew("orders")
 		return err == nil
 	})
-	if err := m.complete(o); err != nil {
-		y.t.Error(err)
+	if err := client.complete(o); err != nil {
+		inst.t.Error(err)
 	}
 }
 
-// doOnce runs a command for a new event.
-func (y *yard) doOnce(x terminal, k made) {
-	y.t.Helper()
-	file := filepath.Join(y.home, k.Key.ID)
-	y.write(file, k.Secret)
-	for _, p := range y.servers {
-		y.mustWork(p, k)
+// runOnce runs `warifu once` for a new event, and saves its output.
+func (inst *upgradeFixture) runOnce(x terminal, k createdKey) {
+	inst.t.Helper()
+	file := filepath.Join(inst.home, k.Key.ID)
+	inst.write(file, k.Secret)
+	for _, p := range inst.servers {
+		inst.requireKeyWorks(p, k)
 	}
 	x.env = append(slices.Clone(x.env), "WARIFU_API_KEY_FILE="+file)
-	o := once{event: uuid.NewString()}
+	o := onceRun{event: uuid.NewString()}
 	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", uuid.NewString()))
-	y.onces = append(y.onces, o)
+	inst.onceRuns = append(inst.onceRuns, o)
 }
 
-// mustReplayOnces: the clients of each version are told by each server what was
-// printed when the event was new.
-func (y *yard) mustReplayOnces(programs []string) {
-	y.t.Helper()
-	file := filepath.Join(y.home, "team.key")
-	y.write(file, y.keys[0].Secret)
-	for _, o := range y.onces {
-		for i, p := range y.servers {
-			x := y.at(programs[i%len(programs)], p, file)
+// requireReplays checks that every server replays the output of each earlier `warifu once`.
+func (inst *upgradeFixture) requireReplays(programs []string) {
+	inst.t.Helper()
+	file := filepath.Join(inst.home, "team.key")
+	inst.write(file, inst.keys[0].Secret)
+	for _, o := range inst.onceRuns {
+		for i, p := range inst.servers {
+			x := inst.cli(programs[i%len(programs)], p, file)
 			if got := x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", "again"); string(got) != o.printed {
-				y.t.Errorf("%s is replayed as %q, and was %q", o.event, got, o.printed)
+				inst.t.Errorf("event %s replayed %q, want %q", o.event, got, o.printed)
 			}
 		}
 	}

@@ -22,14 +22,16 @@ func (s *statsCounter) Stats(ctx context.Context) (storage.Stats, error) {
 	return s.Store.Stats(ctx)
 }
 
+// Only two background loops may read the statistics: the sweep of expired records, once per period, and
+// the lease monitor, once a minute. Gathering metrics would show as further reads.
 func TestIdleServerGathersNoMetricsAndRarelyReadsStoreStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, &plan{random: newRandom(1), servers: 1})
-		w.sharedStore = newSharedStore(w.now)
-		store := &statsCounter{Store: w.sharedStore.Store}
-		w.sharedStore.Store = store
-		w.startServers()
-		defer w.close()
+		sim := newSimulation(t, &plan{random: newRandom(1), servers: 1})
+		sim.sharedStore = newSharedStore(sim.now)
+		store := &statsCounter{Store: sim.sharedStore.Store}
+		sim.sharedStore.Store = store
+		sim.startServers()
+		defer sim.close()
 
 		const idle = 10 * time.Minute
 		time.Sleep(time.Minute + time.Second/2) // between two rounds of each loop
