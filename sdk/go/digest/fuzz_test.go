@@ -9,35 +9,35 @@ import (
 	"github.com/gowebpki/jcs"
 )
 
-// Whatever is taken has one form, which is its own, means to encoding/json what
-// the document does, and is what another implementation writes.
+// For any accepted document, canonicalization is idempotent, preserves the value that
+// encoding/json decodes, and matches an independent RFC 8785 implementation.
 func FuzzCanonical(f *testing.F) {
-	for _, c := range load[digestFile](f, "digest.json").Cases {
+	for _, c := range loadVectors[digestFile](f, "digest.json").Cases {
 		f.Add(c.document())
 	}
 	f.Fuzz(func(t *testing.T, document []byte) {
 		text, err := Canonical(document)
 		if err != nil {
 			if text != nil {
-				t.Errorf("%q beside %v", text, err)
+				t.Errorf("Canonical returned both %q and error %v, want no text", text, err)
 			}
 			return
 		}
 		if again, err := Canonical(text); err != nil || !bytes.Equal(again, text) {
-			t.Errorf("%q becomes %q, and that %q: %v", document, text, again, err)
+			t.Errorf("%q canonicalizes to %q, and that to %q, %v; want no second change", document, text, again, err)
 		}
 		if hasUnsafeInteger(document) {
 			return // the other implementations round it
 		}
 		var before, after any
 		if err := json.Unmarshal(document, &before); err != nil {
-			t.Fatalf("%q is no JSON: %v", document, err)
+			t.Fatalf("Canonical accepted %q, but encoding/json rejects it: %v", document, err)
 		}
 		if err := json.Unmarshal(text, &after); err != nil || !reflect.DeepEqual(before, after) {
-			t.Errorf("%q is %v, and %q is %v: %v", document, before, text, after, err)
+			t.Errorf("%q decodes to %v, but its canonical form %q decodes to %v, %v", document, before, text, after, err)
 		}
 		if other, err := jcs.Transform(document); err != nil || !bytes.Equal(other, text) {
-			t.Errorf("%q is written %q, and %q by jcs: %v", document, text, other, err)
+			t.Errorf("%q canonicalizes to %q, but jcs.Transform returns %q, %v", document, text, other, err)
 		}
 	})
 }

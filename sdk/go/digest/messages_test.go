@@ -20,15 +20,15 @@ type messageFile struct {
 	} `json:"schemes"`
 }
 
-// A refusal says the same in every language.
-func TestMessageVectors(t *testing.T) {
+// Every SDK runs these vectors, so that an error has the same text in each language.
+func TestErrorMessagesMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	file := load[messageFile](t, "messages.json")
+	file := loadVectors[messageFile](t, "messages.json")
 	if len(file.Documents) < 20 || len(file.Schemes) < 5 {
-		t.Fatalf("%d documents, %d schemes", len(file.Documents), len(file.Schemes))
+		t.Fatalf("loaded %d documents and %d schemes, want at least 20 and 5", len(file.Documents), len(file.Schemes))
 	}
 	for _, c := range file.Documents {
-		s := scheme(t, Config{Include: c.Include, Optional: c.Optional, Exclude: c.Exclude})
+		s := newTestScheme(t, Config{Include: c.Include, Optional: c.Optional, Exclude: c.Exclude})
 		document := documentCase{Input: c.Input, Bytes: c.Bytes}
 		if _, err := s.Canonical(document.document()); err == nil || err.Error() != c.Message {
 			t.Errorf("%s: %v, want %s", c.Name, err, c.Message)

@@ -13,9 +13,9 @@ import (
 	"github.com/gowebpki/jcs"
 )
 
-// load reads a file of sdk/vectors, and refuses fields it does not know: a case
-// that is not understood is not passed.
-func load[T any](t testing.TB, file string) (cases T) {
+// loadVectors reads a file of sdk/vectors, which all SDKs share. It rejects unknown fields, so
+// that a case cannot pass because a part of it was ignored.
+func loadVectors[T any](t testing.TB, file string) (cases T) {
 	t.Helper()
 	text, err := os.ReadFile("../../vectors/" + file)
 	if err != nil {
@@ -76,23 +76,23 @@ type digestFile struct {
 	Raw     []rawCase      `json:"raw"`
 }
 
-func TestVectors(t *testing.T) {
+func TestJSONDigestsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	file := load[digestFile](t, "digest.json")
+	file := loadVectors[digestFile](t, "digest.json")
 	if len(file.Cases) < 60 || len(file.Schemes) < 20 || len(file.Raw) < 3 {
-		t.Fatalf("%d cases, %d schemes, %d raw", len(file.Cases), len(file.Schemes), len(file.Raw))
+		t.Fatalf("loaded %d cases, %d schemes and %d raw cases, want at least 60, 20 and 3", len(file.Cases), len(file.Schemes), len(file.Raw))
 	}
 	kinds := map[Kind]bool{}
 	for _, c := range file.Cases {
 		kinds[c.Error] = true
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
-			s := scheme(t, Config{Include: c.Include, Optional: c.Optional, Exclude: c.Exclude})
+			s := newTestScheme(t, Config{Include: c.Include, Optional: c.Optional, Exclude: c.Exclude})
 			if (c.Error == "") != (c.Canonical != "") {
-				t.Fatal("a case wants either a text or an error")
+				t.Fatal("the case must specify either a canonical text or an error")
 			}
 			if c.Error != "" {
-				refuses(t, s, &c)
+				wantRejected(t, s, &c)
 				return
 			}
 			text, err := s.Canonical(c.document())
@@ -107,13 +107,13 @@ func TestVectors(t *testing.T) {
 		})
 	}
 	for kind := range kindTexts {
-		if !kinds[kind] && kind != Unencodable { // no document is that
-			t.Errorf("no case is refused as %s", kind)
+		if !kinds[kind] && kind != Unencodable { // only a Go value can be unencodable
+			t.Errorf("no vector covers the error kind %s", kind)
 		}
 	}
 }
 
-func scheme(t testing.TB, c Config) *Scheme {
+func newTestScheme(t testing.TB, c Config) *Scheme {
 	t.Helper()
 	c.Schema, c.Version = "test", 1
 	s, err := New(c)
@@ -123,7 +123,7 @@ func scheme(t testing.TB, c Config) *Scheme {
 	return s
 }
 
-func refuses(t *testing.T, s *Scheme, c *documentCase) {
+func wantRejected(t *testing.T, s *Scheme, c *documentCase) {
 	t.Helper()
 	d, err := s.JSON(c.document())
 	refused, ok := errors.AsType[*Error](err)
@@ -132,15 +132,15 @@ func refuses(t *testing.T, s *Scheme, c *documentCase) {
 	}
 }
 
-// checkCanonical holds a canonical text against itself and another writer.
+// checkCanonical checks that neither Canonical nor an independent implementation changes text.
 func checkCanonical(t *testing.T, text []byte) {
 	t.Helper()
 	again, err := Canonical(text)
 	if err != nil || !bytes.Equal(again, text) {
-		t.Errorf("canonical form of the canonical form: %s, %v", again, err)
+		t.Errorf("canonicalizing again = %s, %v; want the same text", again, err)
 	}
 	if other, err := jcs.Transform(text); !hasUnsafeInteger(text) && (err != nil || !bytes.Equal(other, text)) {
-		t.Errorf("jcs writes %s: %v", other, err)
+		t.Errorf("jcs.Transform = %s, %v; want the same text", other, err)
 	}
 }
 
@@ -158,33 +158,33 @@ func hasUnsafeInteger(document []byte) bool {
 	return false
 }
 
-func TestSchemeVectors(t *testing.T) {
+func TestSchemeNamesMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	for _, c := range load[digestFile](t, "digest.json").Schemes {
+	for _, c := range loadVectors[digestFile](t, "digest.json").Schemes {
 		t.Run(c.Name, func(t *testing.T) {
 			t.Parallel()
 			s, err := New(Config{Schema: c.Schema, Version: c.Version, Include: c.Include, Optional: c.Optional, Exclude: c.Exclude})
 			if c.Refused != (err != nil) || err == nil && s.String() != c.Scheme {
-				t.Errorf("%v, %v; want %q", s, err, c.Scheme)
+				t.Errorf("New = %v, %v; want scheme %q, refused %t", s, err, c.Scheme, c.Refused)
 			}
 		})
 	}
 }
 
-func TestRawVectors(t *testing.T) {
+func TestRawDigestsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	for _, c := range load[digestFile](t, "digest.json").Raw {
+	for _, c := range loadVectors[digestFile](t, "digest.json").Raw {
 		if d := Raw(c.Input); d.Scheme != c.Scheme || hex.EncodeToString(d.Value) != c.SHA256 {
-			t.Errorf("%s: %s %x", c.Name, d.Scheme, d.Value)
+			t.Errorf("%s: Raw = %s %x, want %s %s", c.Name, d.Scheme, d.Value, c.Scheme, c.SHA256)
 		}
 	}
 }
 
-// The table of RFC 8785, appendix B. Doubles whose canonical form is an integer
-// beyond 2^53-1 have a form, and no digest.
-func TestNumberVectors(t *testing.T) {
+// The vectors are the table of RFC 8785, appendix B. A double that formats as an integer beyond
+// 2^53-1 has a canonical form, but this package rejects it.
+func TestNumberFormattingMatchesRFC8785(t *testing.T) {
 	t.Parallel()
-	file := load[struct {
+	file := loadVectors[struct {
 		Format int `json:"format"`
 		Cases  []struct {
 			Bits  string `json:"ieee754"`
@@ -193,7 +193,7 @@ func TestNumberVectors(t *testing.T) {
 		} `json:"cases"`
 	}](t, "numbers.json")
 	if len(file.Cases) < 24 {
-		t.Fatalf("%d cases", len(file.Cases))
+		t.Fatalf("loaded %d cases, want at least 24", len(file.Cases))
 	}
 	for _, c := range file.Cases {
 		bits, err := strconv.ParseUint(c.Bits, 16, 64)
@@ -208,7 +208,7 @@ func TestNumberVectors(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		// As the shortest and the longest text that stand for the double.
+		// Parse both the shortest and the full decimal form of the double.
 		for _, written := range []string{strconv.FormatFloat(f, 'e', -1, 64), strconv.FormatFloat(f, 'e', 800, 64)} {
 			got, kind := canonicalNumber(written)
 			if string(kind) != c.Error || kind == "" && got != c.Text {
@@ -218,9 +218,9 @@ func TestNumberVectors(t *testing.T) {
 	}
 }
 
-func TestKeyVectors(t *testing.T) {
+func TestCompositeKeysMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	file := load[struct {
+	file := loadVectors[struct {
 		Format int `json:"format"`
 		Cases  []struct {
 			Parts []string `json:"parts"`
@@ -230,11 +230,11 @@ func TestKeyVectors(t *testing.T) {
 	seen := map[string]bool{}
 	for _, c := range file.Cases {
 		if got := Key(c.Parts...); got != c.Key || seen[got] {
-			t.Errorf("%q: %q, want %q", c.Parts, got, c.Key)
+			t.Errorf("Key(%q) = %q, want the unique key %q", c.Parts, got, c.Key)
 		}
 		seen[c.Key] = true
 	}
 	if len(seen) < 10 {
-		t.Errorf("%d cases", len(seen))
+		t.Errorf("loaded %d distinct keys, want at least 10", len(seen))
 	}
 }

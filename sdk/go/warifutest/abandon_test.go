@@ -16,7 +16,7 @@ import (
 var oneTry = warifu.WithRetry(warifu.RetryPolicy{Tries: 1})
 
 // failOpenClient waits for the policy, because a client fails closed until its first fetch ends.
-func failOpenClient(t stage) (*warifutest.Link, *warifu.Client) {
+func failOpenClient(t serverTest) (*warifutest.Link, *warifu.Client) {
 	t.Helper()
 	t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
 	link := t.srv.NewLink()
@@ -27,32 +27,34 @@ func failOpenClient(t stage) (*warifutest.Link, *warifu.Client) {
 	return link, c
 }
 
-// loseClaim makes a claim of event "e" that the server decides but does not answer.
-func loseClaim(t stage, link *warifutest.Link, c *warifu.Client, opts ...warifu.ClaimOption) {
+// loseClaim claims event "e". The server applies the claim, but the reply is lost.
+func loseClaim(t serverTest, link *warifutest.Link, c *warifu.Client, opts ...warifu.ClaimOption) {
 	t.Helper()
 	link.LoseReplies(1, warifutest.CallClaim)
-	if _, err := c.Claim(t.Context(), order("e"), opts...); !errors.Is(err, warifu.ErrOutcomeUnknown) {
-		t.Fatal(err)
+	if _, err := c.Claim(t.Context(), orderEvent("e"), opts...); !errors.Is(err, warifu.ErrOutcomeUnknown) {
+		t.Fatalf("Claim = %v, want ErrOutcomeUnknown", err)
 	}
 }
 
-func wantState(t stage, want warifu.State) {
+func wantState(t serverTest, want warifu.State) {
 	t.Helper()
 	if got := t.srv.Lookup("inventory", "e").State; got != want {
 		t.Fatalf("the event is %s, want %s", got, want)
 	}
 }
 
+// A client that never learns of its grant abandons the attempt: it releases the grant with a
+// Reconcile call. Otherwise the Hold policy would leave the event in doubt when the lease expires.
 func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 		link := t.srv.NewLink()
 		c, lost, blocked := link.Client(), link.LoseReplies(0), link.Unavailable(0, warifutest.CallReconcile)
 		var claims sync.WaitGroup
 		for i := range 20 {
 			claims.Go(func() {
-				if _, err := c.Do(t.Context(), order(fmt.Sprint(i)), done("first")); !errors.Is(err, warifu.ErrUnavailable) {
-					t.Errorf("event %d: %v", i, err)
+				if _, err := c.Do(t.Context(), orderEvent(fmt.Sprint(i)), handlerReturning("first")); !errors.Is(err, warifu.ErrUnavailable) {
+					t.Errorf("event %d: Do = %v, want ErrUnavailable", i, err)
 				}
 			})
 		}
@@ -64,15 +66,15 @@ func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		other := t.srv.NewLink().Client()
 		for i := range 20 {
-			if result, err := other.Do(t.Context(), order(fmt.Sprint(i)), done("second")); err != nil || !result.Applied {
-				t.Errorf("event %d: %+v, %v", i, result, err)
+			if result, err := other.Do(t.Context(), orderEvent(fmt.Sprint(i)), handlerReturning("second")); err != nil || !result.Applied {
+				t.Errorf("event %d: Do = %+v, %v; want it applied", i, result, err)
 			}
 		}
 		time.Sleep(time.Minute)
 		sent := link.Requests(warifutest.CallReconcile)
 		time.Sleep(time.Hour)
 		if total := link.Requests(warifutest.CallReconcile); total != sent || sent > 40 {
-			t.Errorf("%d requests until the events were completed, and %d in all", sent, total)
+			t.Errorf("%d Reconcile requests, and %d an hour later; want at most 40 and then no more", sent, total)
 		}
 	})
 }
@@ -81,14 +83,14 @@ func TestAbandonedAttemptInDoubtIsReleased(t *testing.T) {
 	t.Parallel()
 	for _, by := range []string{"background", "redelivery", "close"} {
 		t.Run(by, func(t *testing.T) {
-			bubble(t, func(t stage) {
+			runWithServer(t, func(t serverTest) {
 				t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 				link := t.srv.NewLink()
 				c, blocked := link.Client(oneTry), link.Unavailable(0, warifutest.CallReconcile)
 				loseClaim(t, link, c)
 				t.srv.Clock.Advance(time.Minute)
-				if claim, err := c.Claim(t.Context(), order("e")); !errors.Is(err, warifu.ErrUnavailable) {
-					t.Fatalf("the client's own doubt was reported: %s, %v", claim.Decision, err)
+				if claim, err := c.Claim(t.Context(), orderEvent("e")); !errors.Is(err, warifu.ErrUnavailable) {
+					t.Fatalf("Claim = %s, %v; want ErrUnavailable for an event that the client's own lost grant put in doubt", claim.Decision, err)
 				}
 				synctest.Wait()
 				wantState(t, warifu.StateInDoubt)
@@ -97,8 +99,8 @@ func TestAbandonedAttemptInDoubtIsReleased(t *testing.T) {
 				case "background":
 					time.Sleep(2 * time.Second)
 				case "redelivery":
-					if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted {
-						t.Errorf("%s, %v", claim.Decision, err)
+					if claim, err := c.Claim(t.Context(), orderEvent("e")); claim.Decision != warifu.Granted {
+						t.Errorf("redelivery = %s, %v; want Granted", claim.Decision, err)
 					}
 					time.Sleep(2 * time.Hour)
 					wantState(t, warifu.StateInProgress)
@@ -115,21 +117,23 @@ func TestAbandonedAttemptInDoubtIsReleased(t *testing.T) {
 }
 
 func TestRetriedClaimThatFindsItselfInDoubtIsGranted(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 		link := t.srv.NewLink()
 		c := link.Client(warifu.WithTimeout(time.Second))
 		link.Slow(1, time.Minute, warifutest.CallClaim)
 		expiry := time.AfterFunc(time.Second/2, func() { t.srv.Clock.Advance(time.Minute) })
 		defer expiry.Stop()
-		if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted || claim.Grant.Attempt != 2 {
-			t.Errorf("%+v, %v", claim, err)
+		if claim, err := c.Claim(t.Context(), orderEvent("e")); claim.Decision != warifu.Granted || claim.Grant.Attempt != 2 {
+			t.Errorf("Claim = %+v, %v; want a grant of attempt 2", claim, err)
 		}
 	})
 }
 
-func TestAbandonedAttemptsKeepTheCapAndTheExpiredLease(t *testing.T) {
-	bubble(t, func(t stage) {
+// An abandoned attempt does not count towards AttemptsMax. The next grant still reports that the
+// previous real attempt's lease expired.
+func TestAbandonedAttemptsDoNotCountOrHideAnExpiredLease(t *testing.T) {
+	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{AttemptsMax: 3})
 		link := t.srv.NewLink()
 		c := link.Client(oneTry)
@@ -138,57 +142,57 @@ func TestAbandonedAttemptsKeepTheCapAndTheExpiredLease(t *testing.T) {
 				loseClaim(t, link, c)
 				time.Sleep(2 * time.Second)
 			}
-			if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.Granted || claim.Grant.Takeover != want {
-				t.Fatalf("run %d: %+v, %v", run+1, claim, err)
+			if claim, err := c.Claim(t.Context(), orderEvent("e")); claim.Decision != warifu.Granted || claim.Grant.Takeover != want {
+				t.Fatalf("run %d: Claim = %+v, %v; want a grant with takeover %s", run+1, claim, err, want)
 			}
 			t.srv.Clock.Advance(time.Minute)
 		}
-		if claim, err := c.Claim(t.Context(), order("e")); claim.Decision != warifu.InDoubt {
-			t.Errorf("at the cap: %s, %v", claim.Decision, err)
+		if claim, err := c.Claim(t.Context(), orderEvent("e")); claim.Decision != warifu.InDoubt {
+			t.Errorf("Claim after 3 real attempts = %s, %v; want InDoubt", claim.Decision, err)
 		}
 	})
 }
 
 func TestClaimThatArrivesAfterItWasAbandonedIsReleased(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 		link := t.srv.NewLink()
 		loseClaim(t, link, link.Client(oneTry))
 		time.Sleep(time.Second)
 		abandoned := t.srv.Lookup("inventory", "e").AttemptID
 		other := t.srv.NewLink().Client()
-		if _, err := other.Do(t.Context(), order("e"), busy); !warifu.IsRetryable(err) {
-			t.Fatal(err)
+		if _, err := other.Do(t.Context(), orderEvent("e"), failRetryably); !warifu.IsRetryable(err) {
+			t.Fatalf("Do = %v, want the handler's retryable error", err)
 		}
 		time.Sleep(30 * time.Minute)
 		// This stands for a delayed try of the first claim.
-		if claim, err := other.Claim(t.Context(), order("e"), warifu.WithAttemptID(abandoned)); claim.Decision != warifu.Granted {
-			t.Fatalf("%s, %v", claim.Decision, err)
+		if claim, err := other.Claim(t.Context(), orderEvent("e"), warifu.WithAttemptID(abandoned)); claim.Decision != warifu.Granted {
+			t.Fatalf("delayed claim = %s, %v; want Granted", claim.Decision, err)
 		}
 		time.Sleep(29 * time.Second) // within the default lease
 		wantState(t, warifu.StateReleased)
 	})
 }
 
-func busy(context.Context, warifu.Grant) (warifu.Completion, error) {
+func failRetryably(context.Context, warifu.Grant) (warifu.Completion, error) {
 	return warifu.Completion{}, warifu.Retryable(errors.New("busy"))
 }
 
 func TestDelayedTryOfAReleasedAttemptIsReleased(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 		link := t.srv.NewLink()
 		c := link.Client()
 		link.LoseReplies(1, warifutest.CallClaim)
 		var attempts []string
 		for range 2 {
-			if _, err := c.Do(t.Context(), order("e"), busy); !warifu.IsRetryable(err) {
-				t.Fatal(err)
+			if _, err := c.Do(t.Context(), orderEvent("e"), failRetryably); !warifu.IsRetryable(err) {
+				t.Fatalf("Do = %v, want the handler's retryable error", err)
 			}
 			attempts = append(attempts, t.srv.Lookup("inventory", "e").AttemptID)
 		}
-		if claim, err := t.srv.Client().Claim(t.Context(), order("e"), warifu.WithAttemptID(attempts[0])); claim.Decision != warifu.Granted {
-			t.Fatalf("the delayed try: %s, %v", claim.Decision, err)
+		if claim, err := t.srv.Client().Claim(t.Context(), orderEvent("e"), warifu.WithAttemptID(attempts[0])); claim.Decision != warifu.Granted {
+			t.Fatalf("delayed claim = %s, %v; want Granted", claim.Decision, err)
 		}
 		time.Sleep(time.Second)
 		wantState(t, warifu.StateReleased)
@@ -196,11 +200,11 @@ func TestDelayedTryOfAReleasedAttemptIsReleased(t *testing.T) {
 }
 
 func TestUnprotectedRunWithoutEffectReleasesItsLostGrant(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		link, c := failOpenClient(t)
 		link.LoseReplies(1, warifutest.CallClaim)
-		if result, err := c.Do(t.Context(), order("e"), busy); !result.Unprotected {
-			t.Fatalf("%+v, %v", result, err)
+		if result, err := c.Do(t.Context(), orderEvent("e"), failRetryably); !result.Unprotected {
+			t.Fatalf("Do = %+v, %v; want an unprotected run", result, err)
 		}
 		time.Sleep(time.Second)
 		wantState(t, warifu.StateReleased)
@@ -208,18 +212,18 @@ func TestUnprotectedRunWithoutEffectReleasesItsLostGrant(t *testing.T) {
 }
 
 func TestUnprotectedRunIsRecordedAfterAnAbandonedAttempt(t *testing.T) {
-	bubble(t, func(t stage) {
+	runWithServer(t, func(t serverTest) {
 		link, c := failOpenClient(t)
 		link.Slow(1, time.Minute, warifutest.CallClaim)
 		blocked := link.Unavailable(0, warifutest.CallReconcile)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := c.Claim(ctx, order("e")); !errors.Is(err, warifu.ErrOutcomeUnknown) {
-			t.Fatal(err)
+		if _, err := c.Claim(ctx, orderEvent("e")); !errors.Is(err, warifu.ErrOutcomeUnknown) {
+			t.Fatalf("Claim = %v, want ErrOutcomeUnknown", err)
 		}
 		outage := link.Unavailable(0)
-		if result, err := c.Do(t.Context(), order("e"), done("ran")); !result.Unprotected || err != nil {
-			t.Fatalf("%+v, %v", result, err)
+		if result, err := c.Do(t.Context(), orderEvent("e"), handlerReturning("ran")); !result.Unprotected || err != nil {
+			t.Fatalf("Do = %+v, %v; want an unprotected run", result, err)
 		}
 		outage.End()
 		blocked.End()
@@ -233,7 +237,7 @@ func TestUnprotectedRunIsRecordedAfterAnAbandonedAttempt(t *testing.T) {
 func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 	t.Parallel()
 	t.Run("the caller chose its ID", func(t *testing.T) {
-		bubble(t, func(t stage) {
+		runWithServer(t, func(t serverTest) {
 			link := t.srv.NewLink()
 			loseClaim(t, link, link.Client(oneTry), warifu.WithAttemptID("0199c9a0-0000-7000-8000-000000000001"))
 			time.Sleep(time.Minute)
@@ -241,10 +245,10 @@ func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 		})
 	})
 	t.Run("it runs unprotected", func(t *testing.T) {
-		bubble(t, func(t stage) {
+		runWithServer(t, func(t serverTest) {
 			link, c := failOpenClient(t)
 			link.LoseReplies(1, warifutest.CallClaim)
-			if _, err := c.Do(t.Context(), order("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+			if _, err := c.Do(t.Context(), orderEvent("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 				time.Sleep(time.Minute)
 				wantState(t, warifu.StateInProgress)
 				if !g.Unprotected {
@@ -257,11 +261,11 @@ func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 		})
 	})
 	t.Run("it recovers the event after a resent claim", func(t *testing.T) {
-		bubble(t, func(t stage) {
+		runWithServer(t, func(t serverTest) {
 			t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 			link := t.srv.NewLink()
 			c := link.Client()
-			if _, err := c.Claim(t.Context(), order("e")); err != nil {
+			if _, err := c.Claim(t.Context(), orderEvent("e")); err != nil {
 				t.Fatal(err)
 			}
 			t.srv.Clock.Advance(time.Minute)
@@ -269,8 +273,8 @@ func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 			notFound := func(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
 				return warifu.Completion{}, false, nil
 			}
-			if claim, err := c.Claim(t.Context(), order("e"), warifu.WithRecovery(0, notFound)); claim.Decision != warifu.Granted {
-				t.Fatalf("%s, %v", claim.Decision, err)
+			if claim, err := c.Claim(t.Context(), orderEvent("e"), warifu.WithRecovery(0, notFound)); claim.Decision != warifu.Granted {
+				t.Fatalf("Claim with recovery = %s, %v; want Granted", claim.Decision, err)
 			}
 			time.Sleep(time.Minute)
 			wantState(t, warifu.StateInProgress)

@@ -17,9 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// onDisk is a client of a server on a loopback port, over a store that syncs
-// to a real disk before it answers.
-func onDisk(b *testing.B) *warifu.Client {
+// newOnDiskClient returns a client of a loopback server whose store syncs to a real disk.
+func newOnDiskClient(b *testing.B) *warifu.Client {
 	b.Helper()
 	must := func(err error) {
 		b.Helper()
@@ -54,8 +53,8 @@ func onDisk(b *testing.B) *warifu.Client {
 	return c
 }
 
-// callers runs do b.N times from n goroutines.
-func callers(b *testing.B, n int, do func(i int64) error) {
+// runConcurrently calls do b.N times from n goroutines.
+func runConcurrently(b *testing.B, n int, do func(i int64) error) {
 	b.Helper()
 	b.ReportAllocs()
 	var (
@@ -63,7 +62,7 @@ func callers(b *testing.B, n int, do func(i int64) error) {
 		next atomic.Int64
 	)
 	b.ResetTimer()
-	began := cpuTime(b)
+	cpuAtStart := cpuTime(b)
 	for range n {
 		wg.Go(func() {
 			for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
@@ -76,11 +75,11 @@ func callers(b *testing.B, n int, do func(i int64) error) {
 	}
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
-	b.ReportMetric(float64(cpuTime(b)-began)/float64(b.N), "cpu-ns/event")
+	b.ReportMetric(float64(cpuTime(b)-cpuAtStart)/float64(b.N), "cpu-ns/event")
 }
 
-// cpuTime is what this process, client and server, has used so far. Unlike the
-// rate it does not depend on who else uses the machine.
+// cpuTime returns the CPU time that this process (client and server) has used so far. Unlike
+// the event rate, it does not depend on other load on the machine.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
@@ -94,9 +93,9 @@ func cpuTime(b *testing.B) time.Duration {
 func BenchmarkClaim(b *testing.B) {
 	for _, n := range []int{1, 16, 256} {
 		b.Run(strconv.Itoa(n)+"callers", func(b *testing.B) {
-			c := onDisk(b)
-			callers(b, n, func(i int64) error {
-				e := order("order-" + strconv.FormatInt(i, 36))
+			c := newOnDiskClient(b)
+			runConcurrently(b, n, func(i int64) error {
+				e := orderEvent("order-" + strconv.FormatInt(i, 36))
 				sum := sha256.Sum256([]byte(e.ID))
 				e.Digests = []warifu.Digest{{Scheme: "sha256/order.v1", Value: sum[:]}}
 				_, err := c.Claim(b.Context(), e)
@@ -106,35 +105,34 @@ func BenchmarkClaim(b *testing.B) {
 	}
 }
 
-// BenchmarkDo has fresh events handled by a handler that does nothing, and
-// BenchmarkClaimComplete makes the two calls that are in it: what Do costs beside
-// them is the difference.
+// The handler does nothing, and BenchmarkClaimComplete makes the same two calls directly.
+// The difference between the two is the overhead of Do.
 func BenchmarkDo(b *testing.B) {
-	c := onDisk(b)
-	callers(b, 256, func(i int64) error {
-		_, err := c.Do(b.Context(), order("order-"+strconv.FormatInt(i, 36)), done("ok"))
+	c := newOnDiskClient(b)
+	runConcurrently(b, 256, func(i int64) error {
+		_, err := c.Do(b.Context(), orderEvent("order-"+strconv.FormatInt(i, 36)), handlerReturning("ok"))
 		return err
 	})
 }
 
 func BenchmarkClaimComplete(b *testing.B) {
-	c := onDisk(b)
-	callers(b, 256, func(i int64) error {
-		answer, err := c.Claim(b.Context(), order("order-"+strconv.FormatInt(i, 36)))
+	c := newOnDiskClient(b)
+	runConcurrently(b, 256, func(i int64) error {
+		claim, err := c.Claim(b.Context(), orderEvent("order-"+strconv.FormatInt(i, 36)))
 		if err != nil {
 			return err
 		}
-		return c.Complete(b.Context(), answer.Grant, warifu.Completion{Body: []byte("ok")})
+		return c.Complete(b.Context(), claim.Grant, warifu.Completion{Body: []byte("ok")})
 	})
 }
 
 func BenchmarkReplay(b *testing.B) {
-	c := onDisk(b)
-	if _, err := c.Do(b.Context(), order("known"), done("ok")); err != nil {
+	c := newOnDiskClient(b)
+	if _, err := c.Do(b.Context(), orderEvent("known"), handlerReturning("ok")); err != nil {
 		b.Fatal(err)
 	}
-	callers(b, 256, func(int64) error {
-		_, err := c.Claim(b.Context(), order("known"))
+	runConcurrently(b, 256, func(int64) error {
+		_, err := c.Claim(b.Context(), orderEvent("known"))
 		return err
 	})
 }

@@ -43,12 +43,12 @@ func ExampleClock_Advance() {
 	srv := warifutest.NewServer(t)
 	event := warifu.Event{Consumer: "shipping", ID: "order-42"}
 
-	sleepy, _ := srv.Client().Claim(context.Background(), event)
+	stalled, _ := srv.Client().Claim(context.Background(), event)
 	srv.Clock.Advance(31 * time.Second) // the lease was 30 s
-	quick, _ := srv.Client().Claim(context.Background(), event)
+	successor, _ := srv.Client().Claim(context.Background(), event)
 
-	fmt.Println(quick.Decision, quick.Grant.Takeover, quick.Grant.Fence > sleepy.Grant.Fence)
-	err := srv.Client().Complete(context.Background(), sleepy.Grant, warifu.Completion{})
+	fmt.Println(successor.Decision, successor.Grant.Takeover, successor.Grant.Fence > stalled.Grant.Fence)
+	err := srv.Client().Complete(context.Background(), stalled.Grant, warifu.Completion{})
 	fmt.Println("too late:", errors.Is(err, warifu.ErrStale))
 	// Output:
 	// GRANTED LEASE_LAPSED true

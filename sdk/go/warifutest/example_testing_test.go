@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// example stands for the *testing.T that examples have none of.
+// example stands in for the *testing.T that an example function does not have.
 type example struct {
 	testing.TB
 

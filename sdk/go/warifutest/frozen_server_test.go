@@ -11,8 +11,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// Behind a balancer, a frozen server takes the calls in flight, and later ones reach another server.
-func TestOneWaveOfTimeoutsIsNoOutage(t *testing.T) {
+// Behind a load balancer, a frozen server times out every call in flight, but the retries reach
+// another server. The client must retry them all rather than fail open.
+func TestSimultaneousTimeoutsAreRetriedWithoutFailingOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const calls = 40 // more than the retry budget pays for
@@ -30,7 +31,7 @@ func TestOneWaveOfTimeoutsIsNoOutage(t *testing.T) {
 				// A claim that may wait has its own request.
 				c, err := client.Claim(t.Context(), warifu.Event{Consumer: "orders", ID: strconv.Itoa(i)}, warifu.WithWait(time.Second))
 				if err != nil || c.Decision != warifu.Granted {
-					t.Errorf("claim %d: %s, %v", i, c.Decision, err)
+					t.Errorf("claim %d = %s, %v; want Granted", i, c.Decision, err)
 				}
 			})
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// accept makes key the workers' only valid key.
-func (s *Server) accept(key tenant.Key) {
+// setWorkerKey makes key the workers' only valid key.
+func (s *Server) setWorkerKey(key tenant.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.config.Keys = []tenant.Key{key, s.mu.config.Keys[1]}
@@ -53,24 +53,24 @@ func TestKeyRotationUnderLoadFailsNoCall(t *testing.T) {
 				e := warifu.Event{Consumer: "c", ID: fmt.Sprint(next.Add(1))}
 				r, err := client.Do(t.Context(), e, func(context.Context, warifu.Grant) (warifu.Completion, error) { return warifu.Completion{}, nil })
 				if err != nil || !r.Applied {
-					t.Errorf("event %s: %+v, %v", e.ID, r, err)
+					t.Errorf("event %s: Do = %+v, %v; want it applied", e.ID, r, err)
 					stop.Store(true)
 				}
 				done.Add(1)
 			}
 		})
 	}
-	load := func() { // long enough for the client to open streams
+	awaitLoad := func() { // long enough for the client to open streams
 		target := done.Load() + 400
 		poll.Eventually(t, "more events", func() bool { return stop.Load() || done.Load() >= target })
 	}
 	for range 3 {
-		load()
+		awaitLoad()
 		secret, key := tenant.NewKey("test")
 		replaceFile(t, path, secret)
-		s.accept(key) // without an overlap
+		s.setWorkerKey(key) // the old key stops working at once
 	}
-	load()
+	awaitLoad()
 	stop.Store(true)
 	workers.Wait()
 	_, err = client.Extend(t.Context(), held.Grant, 0)
@@ -79,17 +79,17 @@ func TestKeyRotationUnderLoadFailsNoCall(t *testing.T) {
 	}
 }
 
-func TestARefusedKeyIsResentOnlyWithAnotherKey(t *testing.T) {
+func TestRejectedKeyIsNotRetriedIfTheKeyFileIsUnchanged(t *testing.T) {
 	t.Parallel()
 	s, path := NewServer(t), filepath.Join(t.TempDir(), "key")
 	replaceFile(t, path, s.APIKey)
 	client := s.Client(warifu.WithAPIKeyFile(path))
 	_, key := tenant.NewKey("test")
-	s.accept(key)
+	s.setWorkerKey(key)
 	if _, err := client.Claim(t.Context(), warifu.Event{Consumer: "c", ID: "e"}); !errors.Is(err, warifu.ErrUnauthenticated) || s.Requests(CallClaim) != 1 {
-		t.Errorf("%v after %d requests", err, s.Requests(CallClaim))
+		t.Errorf("Claim = %v after %d requests, want ErrUnauthenticated after 1", err, s.Requests(CallClaim))
 	}
 	if _, err := warifu.New("http://127.0.0.1:1", warifu.WithAPIKeyFile(path+".missing")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing file: %v", err)
+		t.Errorf("New with a missing key file = %v, want ErrNotExist", err)
 	}
 }

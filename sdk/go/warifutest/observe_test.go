@@ -17,28 +17,29 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// observing is a server on virtual time, and the log of its observing clients.
-type observing struct {
+// observeTest has a server on virtual time, and the log of its clients in observe mode. In that
+// mode every handler runs, and the client only reports each run to the server afterwards.
+type observeTest struct {
 	*testing.T
 	srv *warifutest.Server
 	log bytes.Buffer
 }
 
-func runObserving(t *testing.T, policy warifutest.Policy, test func(*observing)) {
+func runObserving(t *testing.T, policy warifutest.Policy, test func(*observeTest)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := &observing{T: t, srv: warifutest.NewServer(t)}
+		o := &observeTest{T: t, srv: warifutest.NewServer(t)}
 		o.srv.Consumer("c", policy)
 		test(o)
 	})
 }
 
-func (o *observing) options(more ...warifu.Option) []warifu.Option {
+func (o *observeTest) options(more ...warifu.Option) []warifu.Option {
 	return append(more, warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.NewTextHandler(&o.log, nil))))
 }
 
-func (o *observing) client(opts ...warifu.Option) *warifu.Client {
+func (o *observeTest) client(opts ...warifu.Option) *warifu.Client {
 	return o.srv.Client(o.options(opts...)...)
 }
 
@@ -46,8 +47,8 @@ func observedEvent(id, content string) warifu.Event {
 	return warifu.Event{Consumer: "c", ID: id, Digests: []warifu.Digest{digest.Raw([]byte(content))}}
 }
 
-// run returns the delay that Do added.
-func (o *observing) run(c *warifu.Client, e warifu.Event, done warifu.Completion) time.Duration {
+// run calls Do, checks that the handler ran, and returns the delay that Do added.
+func (o *observeTest) run(c *warifu.Client, e warifu.Event, done warifu.Completion) time.Duration {
 	o.Helper()
 	start, ran := time.Now(), false
 	r, err := c.Do(o.Context(), e, func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
@@ -55,27 +56,27 @@ func (o *observing) run(c *warifu.Client, e warifu.Event, done warifu.Completion
 		return done, nil
 	})
 	if err != nil || !ran || !r.Applied || !r.Accepted {
-		o.Fatalf("event %.20q: ran %t, %+v, %v", e.ID, ran, r, err)
+		o.Fatalf("event %.20q: ran %t, result %+v, %v; want an observed run that is applied and accepted", e.ID, ran, r, err)
 	}
 	return time.Since(start)
 }
 
-func (o *observing) wantStats(c *warifu.Client, want warifu.ObserveStats) {
+func (o *observeTest) wantStats(c *warifu.Client, want warifu.ObserveStats) {
 	o.Helper()
 	if got := c.Observed(); got != want {
 		o.Errorf("stats = %+v, want %+v", got, want)
 	}
 }
 
-func (o *observing) wantState(id string, want warifu.State) {
+func (o *observeTest) wantState(id string, want warifu.State) {
 	o.Helper()
 	if got := o.srv.Lookup("c", id).State; got != want {
 		o.Errorf("event %s is %s, want %s", id, got, want)
 	}
 }
 
-func TestObservedEventsReplayAfterTheSwitch(t *testing.T) {
-	runObserving(t, warifutest.Policy{Hold: true, ResultBytesMax: 1024}, func(o *observing) {
+func TestEnforcingClientReplaysObservedResults(t *testing.T) {
+	runObserving(t, warifutest.Policy{Hold: true, ResultBytesMax: 1024}, func(o *observeTest) {
 		c := o.client()
 		o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("first")})
 		o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("second")})
@@ -84,7 +85,7 @@ func TestObservedEventsReplayAfterTheSwitch(t *testing.T) {
 		for id, failure := range map[string]error{"failed": errors.ErrUnsupported, "rejected": warifu.Reject(warifu.Completion{})} {
 			r, err := c.Do(o.Context(), observedEvent(id, "x"), func(context.Context, warifu.Grant) (warifu.Completion, error) { return warifu.Completion{}, failure })
 			if rejected := id == "rejected"; err == nil || r.Accepted != rejected || errors.Is(err, warifu.ErrRejected) != rejected {
-				o.Errorf("%s: %+v, %v", id, r, err)
+				o.Errorf("%s: Do = %+v, %v; want an error, and Accepted and ErrRejected only for a rejection", id, r, err)
 			}
 		}
 		o.wantStats(c, warifu.ObserveStats{Recorded: 3, Duplicates: 1, Mismatches: 1})
@@ -92,16 +93,16 @@ func TestObservedEventsReplayAfterTheSwitch(t *testing.T) {
 
 		enforcing := o.srv.Client()
 		for id, want := range map[string]string{"a": "SUCCEEDED first NONE", "large": "SUCCEEDED  TOO_LARGE", "rejected": "REJECTED  NONE"} {
-			r, _ := enforcing.Do(o.Context(), observedEvent(id, "x"), once)
+			r, _ := enforcing.Do(o.Context(), observedEvent(id, "x"), returnBodyOnce)
 			if got := fmt.Sprintf("%s %s %s", r.Outcome, r.Body, r.Omitted); !r.Replayed || got != want {
-				o.Errorf("%s: %q, replayed %t", id, got, r.Replayed)
+				o.Errorf("%s: result %q, replayed %t; want a replay of %q", id, got, r.Replayed, want)
 			}
 		}
 	})
 }
 
 func TestBadInputFailsNoObservedHandler(t *testing.T) {
-	runObserving(t, warifutest.Policy{DigestRequired: true}, func(o *observing) {
+	runObserving(t, warifutest.Policy{DigestRequired: true}, func(o *observeTest) {
 		c, old := o.client(), observedEvent("old", "x")
 		old.Time = time.Now().AddDate(-5, 0, 0)
 		for _, e := range []warifu.Event{
@@ -115,7 +116,7 @@ func TestBadInputFailsNoObservedHandler(t *testing.T) {
 		}
 		o.wantStats(c, warifu.ObserveStats{Recorded: 2, TooOld: 1, Unusable: 6})
 		if n := strings.Count(o.log.String(), "unusable"); n != 1 {
-			o.Errorf("%d lines in:\n%s", n, &o.log)
+			o.Errorf("%d warnings about unusable input, want 1 in:\n%s", n, &o.log)
 		}
 	})
 }
@@ -127,7 +128,7 @@ func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
 		"store down":  (*warifutest.Server).StoreOutage,
 	} {
 		t.Run(name, func(t *testing.T) {
-			runObserving(t, warifutest.Policy{FailOpen: true}, func(o *observing) {
+			runObserving(t, warifutest.Policy{FailOpen: true}, func(o *observeTest) {
 				c, down := o.client(), fault(o.srv)
 				var delay time.Duration
 				for i := range 600 {
@@ -135,7 +136,7 @@ func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
 					time.Sleep(100 * time.Millisecond)
 				}
 				if delay > 100*time.Millisecond {
-					o.Errorf("all events together waited %s", delay)
+					o.Errorf("Do added %s over all events, want at most 100ms", delay)
 				}
 				o.wantStats(c, warifu.ObserveStats{Waiting: 600})
 				down.End()
@@ -151,8 +152,9 @@ func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
 	}
 }
 
-func TestObservedReportsAreBounded(t *testing.T) {
-	runObserving(t, warifutest.Policy{}, func(o *observing) {
+// The server rejects the key, so the reports of 512 KiB each pile up until they reach 64 MiB.
+func TestUndeliveredReportsAreDroppedBeyondAMemoryLimit(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observeTest) {
 		c := o.client(warifu.WithAPIKey("wrong"))
 		for i := range 130 {
 			o.run(c, observedEvent(fmt.Sprint(i), "x"), warifu.Completion{Body: make([]byte, 512<<10)})
@@ -167,7 +169,7 @@ func TestObservedReportsAreBounded(t *testing.T) {
 }
 
 func TestCloseFlushesObservedReports(t *testing.T) {
-	runObserving(t, warifutest.Policy{}, func(o *observing) {
+	runObserving(t, warifutest.Policy{}, func(o *observeTest) {
 		c, down := o.client(), o.srv.Unavailable(0)
 		o.run(c, observedEvent("a", "x"), warifu.Completion{})
 		time.Sleep(time.Minute)
@@ -181,35 +183,35 @@ func TestCloseFlushesObservedReports(t *testing.T) {
 
 func TestObservedReportsSurviveInTheJournal(t *testing.T) {
 	srv, journal := warifutest.NewServer(t), warifu.WithJournal(filepath.Join(t.TempDir(), "journal"), 0)
-	o := &observing{T: t, srv: srv}
+	o := &observeTest{T: t, srv: srv}
 	c, err := warifu.New(srv.Listen(), o.options(journal, warifu.WithAPIKey("wrong"), warifu.WithCloseTimeout(time.Millisecond))...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	o.run(c, observedEvent("a", "x"), warifu.Completion{Body: []byte("kept")})
 	if left, ok := errors.AsType[*warifu.JournaledError](c.Close()); !ok || left.Entries != 1 {
-		t.Fatalf("close: %v", left)
+		t.Fatalf("Close = %v, want a JournaledError with 1 entry", left)
 	}
-	if r, err := srv.Client(journal).Do(t.Context(), observedEvent("a", "x"), once); err != nil || string(r.Body) != "kept" {
-		t.Errorf("%+v, %v", r, err)
+	if r, err := srv.Client(journal).Do(t.Context(), observedEvent("a", "x"), returnBodyOnce); err != nil || string(r.Body) != "kept" {
+		t.Errorf("Do with the same journal = %+v, %v; want the journaled result", r, err)
 	}
 }
 
 func TestAReportToAHungServerIsJournaledBeforeDoReturns(t *testing.T) {
-	runObserving(t, warifutest.Policy{}, func(o *observing) {
+	runObserving(t, warifutest.Policy{}, func(o *observeTest) {
 		c, hung := o.client(warifu.WithJournal(filepath.Join(o.TempDir(), "journal"), 0)), o.srv.Slow(0, time.Minute)
 		defer hung.End()
 		for i, id := range []string{"waited for", "not waited for"} {
 			o.run(c, observedEvent(id, "x"), warifu.Completion{})
 			if got := c.Unprotected().Waiting; got != i+1 {
-				o.Errorf("%d reports are journaled after event %q", got, id)
+				o.Errorf("%d reports are journaled after event %q, want one for each event", got, id)
 			}
 		}
 	})
 }
 
 func TestADeliveredReportLeavesTheJournal(t *testing.T) {
-	runObserving(t, warifutest.Policy{}, func(o *observing) {
+	runObserving(t, warifutest.Policy{}, func(o *observeTest) {
 		c, down := o.client(warifu.WithJournal(filepath.Join(o.TempDir(), "journal"), 0)), o.srv.Unavailable(0)
 		o.run(c, observedEvent("a", "x"), warifu.Completion{})
 		time.Sleep(time.Minute)
@@ -217,13 +219,13 @@ func TestADeliveredReportLeavesTheJournal(t *testing.T) {
 		down.End()
 		time.Sleep(time.Minute)
 		if after := c.Unprotected().Waiting; during != 1 || after != 0 || o.srv.Requests(warifutest.CallReconcile) != 0 {
-			o.Errorf("%d journaled, and then %d", during, after)
+			o.Errorf("%d reports journaled during the outage and %d after; want 1 and 0, with no Reconcile call", during, after)
 		}
 	})
 }
 
-func TestObservingBesideAnEnforcingWorker(t *testing.T) {
-	runObserving(t, warifutest.Policy{Hold: true}, func(o *observing) {
+func TestObservedReportWaitsForAnEnforcingWorkersGrantToEnd(t *testing.T) {
+	runObserving(t, warifutest.Policy{Hold: true}, func(o *observeTest) {
 		c, enforcing := o.client(), o.srv.Client()
 		released, err1 := enforcing.Claim(o.Context(), observedEvent("released", "x"))
 		completed, err2 := enforcing.Claim(o.Context(), observedEvent("completed", "x"))
@@ -239,20 +241,20 @@ func TestObservingBesideAnEnforcingWorker(t *testing.T) {
 	})
 }
 
-func TestRawCallsObserve(t *testing.T) {
-	runObserving(t, warifutest.Policy{}, func(o *observing) {
+func TestClaimAndRecordAlwaysGrantInObserveMode(t *testing.T) {
+	runObserving(t, warifutest.Policy{}, func(o *observeTest) {
 		c := o.client()
 		for range 2 {
 			claim, err := c.Claim(o.Context(), observedEvent("a", "x"))
 			if err != nil || claim.Err() != nil || warifu.Disposition(claim, err).Kind != warifu.ActionKeep {
-				o.Fatalf("%+v, %v", claim, err)
+				o.Fatalf("Claim = %+v, %v; want a grant", claim, err)
 			}
 			if err := c.Complete(o.Context(), claim.Grant, warifu.Completion{}); err != nil {
 				o.Fatal(err)
 			}
 		}
 		if claim, err := c.Record(o.Context(), observedEvent("a", "y"), warifu.Completion{}); err != nil || claim.Decision != warifu.Granted {
-			o.Errorf("%+v, %v", claim, err)
+			o.Errorf("Record = %+v, %v; want Granted", claim, err)
 		}
 		o.wantStats(c, warifu.ObserveStats{Recorded: 1, Duplicates: 1, Mismatches: 1})
 	})

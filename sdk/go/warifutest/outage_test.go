@@ -10,38 +10,38 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// What runs unprotected in an outage is recorded when that is over, on a server whose
-// clock nobody has moved: runs have the client's time, which is not its future.
-func TestOutageIsReconciled(t *testing.T) {
+// The test never moves the server's clock. The run carries the client's time, which the server
+// must not treat as being in the future.
+func TestUnprotectedRunIsRecordedAfterTheOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		srv.Consumer("billing", warifutest.Policy{FailOpen: true})
-		told := make(chan warifu.Reconciled, 2)
-		c := srv.Client(warifu.WithReconciled(func(r warifu.Reconciled) { told <- r }))
+		reconciled := make(chan warifu.Reconciled, 2)
+		c := srv.Client(warifu.WithReconciled(func(r warifu.Reconciled) { reconciled <- r }))
 		if _, err := c.Policy(t.Context(), "billing"); err != nil {
 			t.Fatal(err)
 		}
 		down := srv.Unavailable(0)
-		r, err := c.Do(t.Context(), warifu.Event{Consumer: "billing", ID: "42"}, once)
+		r, err := c.Do(t.Context(), warifu.Event{Consumer: "billing", ID: "42"}, returnBodyOnce)
 		if err != nil || !r.Unprotected || !r.Accepted {
-			t.Fatalf("%+v, %v", r, err)
+			t.Fatalf("Do = %+v, %v; want an accepted, unprotected run", r, err)
 		}
 		time.Sleep(time.Minute)
 		down.End()
 		time.Sleep(time.Minute)
-		if len(told) != 1 {
-			t.Fatalf("%d settled: %+v", len(told), c.Unprotected())
+		if len(reconciled) != 1 {
+			t.Fatalf("%d runs were reconciled, want 1; stats: %+v", len(reconciled), c.Unprotected())
 		}
-		if is := <-told; is.Settlement != warifu.RunRecorded || is.FindingID != "" {
-			t.Errorf("%+v", is)
+		if got := <-reconciled; got.Settlement != warifu.RunRecorded || got.FindingID != "" {
+			t.Errorf("reconciliation = %+v, want RunRecorded without a finding", got)
 		}
-		if kept := srv.Lookup("billing", "42"); kept.State != warifu.StateCompleted || string(kept.Stored.Body) != "once" {
-			t.Errorf("%+v", kept)
+		if record := srv.Lookup("billing", "42"); record.State != warifu.StateCompleted || string(record.Stored.Body) != "once" {
+			t.Errorf("record = %+v, want it completed with the handler's result", record)
 		}
 	})
 }
 
-func once(context.Context, warifu.Grant) (warifu.Completion, error) {
+func returnBodyOnce(context.Context, warifu.Grant) (warifu.Completion, error) {
 	return warifu.Completion{Body: []byte("once")}, nil
 }

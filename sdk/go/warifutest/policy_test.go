@@ -10,19 +10,18 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// refreshAfter is what the real server says.
+// refreshAfter is the policy refresh interval that the real server sends to clients.
 const refreshAfter = 30 * time.Second
 
-// A policy that changes at the server reaches a client that has used the
-// consumer within the time the server allows, and a stricter client stays so.
-func TestPolicyChangesReachClients(t *testing.T) {
+// A client configured to fail closed keeps doing so, even when the new policy fails open.
+func TestPolicyChangeReachesClientsWithinTheRefreshInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		srv.Consumer("inventory", warifutest.Policy{Lease: time.Minute, Labels: []string{"stock", "loadtest"}})
 		c, strict := srv.Client(), srv.Client(warifu.WithFailurePolicy(warifu.FailClosed))
 		for _, client := range []*warifu.Client{c, strict} {
-			if _, err := client.Claim(t.Context(), order("e")); err != nil {
+			if _, err := client.Claim(t.Context(), orderEvent("e")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -36,10 +35,10 @@ func TestPolicyChangesReachClients(t *testing.T) {
 		old := policy(c, "inventory")
 		if old.OnUnavailable != warifu.FailClosed || old.Hold || old.LeaseDefault != time.Minute || old.Version == "" || !old.Declared ||
 			!slices.Equal(old.Labels, []string{"loadtest", "stock"}) {
-			t.Errorf("at first: %+v", old)
+			t.Errorf("initial policy = %+v, want the declared lease and sorted labels, failing closed", old)
 		}
 		if p := policy(c, "undeclared"); p.Version == "" || p.Declared || p.Labels != nil || p.LeaseDefault != 30*time.Second {
-			t.Errorf("undeclared: %+v", p)
+			t.Errorf("undeclared consumer's policy = %+v, want the defaults", p)
 		}
 		for _, change := range []warifutest.Policy{{FailOpen: true}, {Hold: true}} {
 			srv.Consumer("inventory", change)
@@ -47,10 +46,10 @@ func TestPolicyChangesReachClients(t *testing.T) {
 			synctest.Wait()
 			now := policy(c, "inventory")
 			if (now.OnUnavailable == warifu.FailOpen) != change.FailOpen || now.Hold != change.Hold || now.Version == old.Version {
-				t.Errorf("%s after the change to %+v: %+v", refreshAfter, change, now)
+				t.Errorf("%s after the change to %+v, the policy is %+v; want the change and a new version", refreshAfter, change, now)
 			}
 			if p := policy(strict, "inventory"); p.OnUnavailable != warifu.FailClosed || p.Version != now.Version {
-				t.Errorf("the stricter client: %+v", p)
+				t.Errorf("fail-closed client's policy = %+v, want the new version, still failing closed", p)
 			}
 			old = now
 		}

@@ -18,41 +18,41 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func order(id string) warifu.Event { return warifu.Event{Consumer: "inventory", ID: id} }
+func orderEvent(id string) warifu.Event { return warifu.Event{Consumer: "inventory", ID: id} }
 
-func done(body string) warifu.Handler {
+func handlerReturning(body string) warifu.Handler {
 	return func(context.Context, warifu.Grant) (warifu.Completion, error) {
 		return warifu.Completion{Body: []byte(body)}, nil
 	}
 }
 
-func TestDoAgainstTheRealServer(t *testing.T) {
+func TestDoRunsOnceThenReplaysAndRejectsChangedOrOldEvents(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	c := srv.Client()
-	e := order("o-1")
+	e := orderEvent("o-1")
 	e.Digests = []warifu.Digest{{Scheme: "sha256/order.v1", Value: []byte("three")}}
 	e.Time = srv.Clock.Now()
-	r, err := c.Do(t.Context(), e, done("shipped"))
+	r, err := c.Do(t.Context(), e, handlerReturning("shipped"))
 	if err != nil || !r.Applied || !r.Accepted {
-		t.Fatalf("first: %+v, %v", r, err)
+		t.Fatalf("first Do = %+v, %v; want it applied and accepted", r, err)
 	}
 	srv.Clock.Advance(24 * time.Hour)
-	r, err = srv.Client().Do(t.Context(), e, done("again"))
+	r, err = srv.Client().Do(t.Context(), e, handlerReturning("again"))
 	if err != nil || !r.Replayed || string(r.Body) != "shipped" || !r.CompletedAt.Equal(srv.Clock.Now().Add(-24*time.Hour)) {
-		t.Errorf("second: %+v, %v", r, err)
+		t.Errorf("second Do = %+v, %v; want a replay of the first result and its completion time", r, err)
 	}
 	e.Digests[0].Value = []byte("four")
-	if _, err = c.Do(t.Context(), e, done("no")); !errors.Is(err, warifu.ErrMismatch) {
-		t.Errorf("other content: %v", err)
+	if _, err = c.Do(t.Context(), e, handlerReturning("no")); !errors.Is(err, warifu.ErrMismatch) {
+		t.Errorf("Do with another digest = %v, want ErrMismatch", err)
 	}
 	srv.Clock.Advance(30 * 24 * time.Hour)
-	if _, err = c.Do(t.Context(), e, done("no")); !errors.Is(err, warifu.ErrTooOld) {
-		t.Errorf("a month later: %v", err)
+	if _, err = c.Do(t.Context(), e, handlerReturning("no")); !errors.Is(err, warifu.ErrTooOld) {
+		t.Errorf("Do a month later = %v, want ErrTooOld", err)
 	}
 }
 
-func TestLeasesFollowTheServersClock(t *testing.T) {
+func TestLeasesExpireByTheServersClock(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	srv.Consumer("payments", warifutest.Policy{Hold: true})
@@ -62,30 +62,30 @@ func TestLeasesFollowTheServersClock(t *testing.T) {
 		want     warifu.Decision
 	}{{"inventory", warifu.Granted}, {"payments", warifu.InDoubt}} {
 		e := warifu.Event{Consumer: tt.consumer, ID: "e"}
-		began := time.Now()
+		start := time.Now()
 		first, err := c.Claim(t.Context(), e)
 		if err != nil || first.Decision != warifu.Granted {
-			t.Fatalf("%s: %+v, %v", tt.consumer, first, err)
+			t.Fatalf("%s: first claim = %+v, %v; want Granted", tt.consumer, first, err)
 		}
-		if left := time.Until(first.Grant.LeaseUntil); left <= 29*time.Second-time.Since(began) || left > 30*time.Second {
-			t.Errorf("%s: lease ends in %s here", tt.consumer, left)
+		if left := time.Until(first.Grant.LeaseUntil); left <= 29*time.Second-time.Since(start) || left > 30*time.Second {
+			t.Errorf("%s: the lease ends in %s by the client's clock, want about 30s", tt.consumer, left)
 		}
 		busy, err := c.Claim(t.Context(), e)
 		if err != nil || busy.Decision != warifu.InProgress || busy.RetryAfter <= 0 {
-			t.Errorf("%s: %+v, %v", tt.consumer, busy, err)
+			t.Errorf("%s: second claim = %+v, %v; want InProgress with a retry delay", tt.consumer, busy, err)
 		}
-		srv.Clock.Advance(30 * time.Second) // half open: the lease is over
+		srv.Clock.Advance(30 * time.Second) // the lease excludes its end instant
 		next, err := c.Claim(t.Context(), e)
 		if err != nil || next.Decision != tt.want {
 			t.Errorf("%s: %+v, %v, want %s", tt.consumer, next, err, tt.want)
 		}
 		_, err = c.Extend(t.Context(), first.Grant, 0)
 		if !errors.Is(err, warifu.ErrStale) {
-			t.Errorf("%s: extend: %v", tt.consumer, err)
+			t.Errorf("%s: Extend of the expired grant = %v, want ErrStale", tt.consumer, err)
 		}
 		err = c.Complete(t.Context(), first.Grant, warifu.Completion{})
 		if late := tt.want == warifu.InDoubt; late != (err == nil) || !late && !errors.Is(err, warifu.ErrStale) {
-			t.Errorf("%s: late completion: %v", tt.consumer, err)
+			t.Errorf("%s: late completion = %v, want success if in doubt and ErrStale after a takeover", tt.consumer, err)
 		}
 	}
 }
@@ -95,75 +95,75 @@ func TestALostLeaseEndsTheHandlersContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		c := srv.Client()
-		_, err := c.Do(t.Context(), order("e"), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+		_, err := c.Do(t.Context(), orderEvent("e"), func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 			srv.Clock.Advance(time.Minute)
-			taken, err := c.Claim(ctx, order("e"))
+			taken, err := c.Claim(ctx, orderEvent("e"))
 			if err != nil || taken.Decision != warifu.Granted || taken.Grant.Takeover != warifu.LeaseLapsed || taken.Grant.Fence <= g.Fence {
-				t.Errorf("takeover: %+v, %v", taken, err)
+				t.Errorf("claim after expiry = %+v, %v; want a takeover with a larger fencing token", taken, err)
 			}
 			<-ctx.Done() // at the next heartbeat
 			return warifu.Completion{}, context.Cause(ctx)
 		}, warifu.WithLease(time.Second))
 		if !errors.Is(err, warifu.ErrLeaseLost) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Do = %v, want ErrLeaseLost", err)
 		}
 	})
 }
 
-func TestRealServersRefusals(t *testing.T) {
+// A result above the policy's size limit is not an error. The server omits its body.
+func TestServerRejectionsBecomeTypedErrors(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	srv.Consumer("small", warifutest.Policy{ResultBytesMax: 10})
 	c := srv.Client()
-	_, err := c.Claim(t.Context(), order(""))
+	_, err := c.Claim(t.Context(), orderEvent(""))
 	e, ok := errors.AsType[*warifu.Error](err)
 	if !ok || !errors.Is(err, warifu.ErrInvalid) || !e.NotApplied || e.Field == "" || e.Limit == "" || e.RequestID == "" {
-		t.Errorf("empty event ID: %#v", e)
+		t.Errorf("empty event ID: %#v, want ErrInvalid, not applied, with a field, a limit and a request ID", e)
 	}
-	_, err = srv.Client(warifu.WithAPIKey("wf_test_no_no_00000000")).Claim(t.Context(), order("e"))
+	_, err = srv.Client(warifu.WithAPIKey("wf_test_no_no_00000000")).Claim(t.Context(), orderEvent("e"))
 	if !errors.Is(err, warifu.ErrUnauthenticated) || errors.Is(err, warifu.ErrOutcomeUnknown) {
-		t.Errorf("wrong key: %v", err)
+		t.Errorf("wrong key: %v, want ErrUnauthenticated with a known outcome", err)
 	}
-	got, err := c.Claim(t.Context(), order("ended"), warifu.WithAttemptID("0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"))
+	got, err := c.Claim(t.Context(), orderEvent("ended"), warifu.WithAttemptID("0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Release(t.Context(), got.Grant); err != nil {
 		t.Error(err)
 	}
-	_, err = c.Claim(t.Context(), order("ended"), warifu.WithAttemptID(got.Grant.AttemptID))
+	_, err = c.Claim(t.Context(), orderEvent("ended"), warifu.WithAttemptID(got.Grant.AttemptID))
 	if !errors.Is(err, warifu.ErrAttemptEnded) {
-		t.Errorf("ended attempt: %v", err)
+		t.Errorf("claim with a released attempt = %v, want ErrAttemptEnded", err)
 	}
 	small := warifu.Event{Consumer: "small", ID: "e"}
-	r, err := c.Do(t.Context(), small, done("more than ten bytes"))
+	r, err := c.Do(t.Context(), small, handlerReturning("more than ten bytes"))
 	if err != nil || r.Omitted != warifu.TooLarge {
-		t.Errorf("large result: %+v, %v", r, err)
+		t.Errorf("Do with a large result = %+v, %v; want it omitted as too large", r, err)
 	}
 	again, err := c.Record(t.Context(), warifu.Event{Consumer: "small", ID: "f"}, warifu.Completion{Body: make([]byte, 11)})
 	if err != nil || !again.Grant.Recorded {
-		t.Errorf("large record: %+v, %v", again, err)
+		t.Errorf("Record with a large result = %+v, %v; want it recorded", again, err)
 	}
 	rec, err := c.Lookup(t.Context(), "small", "e")
 	if err != nil || rec.State != warifu.StateCompleted || rec.Stored.Omitted != warifu.TooLarge {
-		t.Errorf("lookup: %+v, %v", rec, err)
+		t.Errorf("Lookup = %+v, %v; want it completed with the result omitted", rec, err)
 	}
 }
 
-// A waiting claim learns of the completion and gets its result.
-func TestWaitForTheResult(t *testing.T) {
+func TestWaitingClaimGetsTheHoldersResult(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	c := srv.Client()
-	got, err := c.Claim(t.Context(), order("e"))
+	got, err := c.Claim(t.Context(), orderEvent("e"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		waited, err := c.Claim(t.Context(), order("e"), warifu.WithWait(20*time.Second))
+		waited, err := c.Claim(t.Context(), orderEvent("e"), warifu.WithWait(20*time.Second))
 		if err != nil || waited.Decision != warifu.Duplicate || string(waited.Stored.Body) != "x" {
-			t.Errorf("waited: %+v, %v", waited, err)
+			t.Errorf("waiting claim = %+v, %v; want Duplicate with body x", waited, err)
 		}
 	})
 	if err := c.Complete(t.Context(), got.Grant, warifu.Completion{Body: []byte("x")}); err != nil {
@@ -172,31 +172,30 @@ func TestWaitForTheResult(t *testing.T) {
 	wg.Wait()
 }
 
-// A wait that is longer than the lease leaves the lease whole.
-func TestWaitLongerThanTheLease(t *testing.T) {
+func TestGrantAfterALongWaitHasItsFullLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		c := srv.Client()
-		holder, err := c.Claim(t.Context(), order("e"))
+		holder, err := c.Claim(t.Context(), orderEvent("e"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		const wait, lease = 1500 * time.Millisecond, time.Second
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			r, err := c.Do(t.Context(), order("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
+			r, err := c.Do(t.Context(), orderEvent("e"), func(_ context.Context, g warifu.Grant) (warifu.Completion, error) {
 				if left := time.Until(g.LeaseUntil); left <= lease-lease/10 || left > lease {
-					t.Errorf("%s left of a lease of %s", left, lease)
+					t.Errorf("%s is left of a lease of %s, want over 90%%", left, lease)
 				}
 				return warifu.Completion{}, nil
 			}, warifu.WithLease(lease), warifu.WithWait(20*time.Second))
 			if err != nil || !r.Applied {
-				t.Errorf("%+v, %v", r, err)
+				t.Errorf("Do = %+v, %v; want it applied", r, err)
 			}
 		})
 		synctest.Wait()
-		time.Sleep(wait) // of the client's clock, and
+		time.Sleep(wait) // advances only the client's clock
 		srv.Clock.Advance(wait)
 		if err := c.Release(t.Context(), holder.Grant); err != nil {
 			t.Error(err)
@@ -205,7 +204,7 @@ func TestWaitLongerThanTheLease(t *testing.T) {
 	})
 }
 
-func TestManyEventsAndDuplicatesAtOnce(t *testing.T) {
+func TestConcurrentDuplicatesRunEachEventOnce(t *testing.T) {
 	// Not parallel: beside the package's other large tests, a store call can time out on a busy machine.
 	const events, copies = 200, 8
 	srv := warifutest.NewServer(t)
@@ -218,16 +217,16 @@ func TestManyEventsAndDuplicatesAtOnce(t *testing.T) {
 		wg.Go(func() {
 			n := i % events
 			for {
-				_, err := c.Do(t.Context(), order(strconv.Itoa(n)), func(context.Context, warifu.Grant) (warifu.Completion, error) {
+				_, err := c.Do(t.Context(), orderEvent(strconv.Itoa(n)), func(context.Context, warifu.Grant) (warifu.Completion, error) {
 					runs[n].Add(1)
 					return warifu.Completion{}, nil
 				}, warifu.WithWait(10*time.Second))
 				if err == nil {
 					return
 				}
-				// A busy machine makes so many callers more than the server takes at once.
+				// On a busy machine, this many callers can exceed the server's concurrency limit.
 				if !errors.Is(err, warifu.ErrInProgress) && !errors.Is(err, warifu.ErrOverloaded) {
-					t.Error(err)
+					t.Errorf("Do = %v, want success, ErrInProgress or ErrOverloaded", err)
 					return
 				}
 			}
@@ -236,7 +235,7 @@ func TestManyEventsAndDuplicatesAtOnce(t *testing.T) {
 	wg.Wait()
 	for n := range runs {
 		if got := runs[n].Load(); got != 1 {
-			t.Errorf("event %d ran %d times", n, got)
+			t.Errorf("event %d ran %d times, want once", n, got)
 		}
 	}
 }

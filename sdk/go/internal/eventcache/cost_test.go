@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// TestHonestBytes: what is counted is what the heap grows by. It does not run beside
-// others, whose memory it would measure.
-func TestHonestBytes(t *testing.T) {
+// The test is not parallel, because it would measure the memory of other tests.
+func TestCountedBytesMatchHeapGrowth(t *testing.T) {
 	for name, row := range map[string]struct{ digests, body, n int }{
 		"bare":                 {0, 0, 8_000},
 		"a digest":             {1, 0, 8_000},
@@ -20,7 +19,7 @@ func TestHonestBytes(t *testing.T) {
 		"a map that just grew": {0, 0, 7_300},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := heap()
+			before := heapBytes()
 			m, err := New[[]byte](1<<40, time.Now)
 			if err != nil {
 				t.Fatal(err)
@@ -32,17 +31,17 @@ func TestHonestBytes(t *testing.T) {
 				}
 				m.Put(key(i), given, make([]byte, row.body), row.body, time.Hour)
 			}
-			grown, counted := heap()-before, m.mu.bytes
+			grown, counted := heapBytes()-before, m.mu.bytes
 			t.Logf("%d bytes of heap for each, %d counted", grown/int64(row.n), counted/int64(row.n))
 			if grown > counted*105/100 || grown < counted*6/10 {
-				t.Errorf("the heap grew by %d, counted are %d", grown, counted)
+				t.Errorf("the heap grew by %d bytes, want 60%% to 105%% of the %d that the cache counted", grown, counted)
 			}
 			runtime.KeepAlive(m)
 		})
 	}
 }
 
-func heap() int64 {
+func heapBytes() int64 {
 	runtime.GC()
 	runtime.GC()
 	var s runtime.MemStats
@@ -50,15 +49,15 @@ func heap() int64 {
 	return int64(s.HeapAlloc)
 }
 
-func BenchmarkMemory(b *testing.B) {
+func BenchmarkPutAndGet(b *testing.B) {
 	keys := make([]Key, 1<<16)
 	for i := range keys {
 		keys[i] = key(i)
 	}
-	given := ds("jcs-sha256/order.v2", strings.Repeat("x", 32))
+	given := digestsOf("jcs-sha256/order.v2", strings.Repeat("x", 32))
 	fill := func(b *testing.B) *Cache[string] {
 		b.Helper()
-		m := setup(b, 8<<20)
+		m := newCache(b, 8<<20)
 		for _, k := range keys {
 			m.Put(k, given, "v", 0, time.Hour)
 		}
@@ -83,7 +82,7 @@ func BenchmarkMemory(b *testing.B) {
 		m := fill(b)
 		for range b.N {
 			if _, f := m.Get(last, given, false); f != Match {
-				b.Fatal(f)
+				b.Fatalf("Get = %d, want Match", f)
 			}
 		}
 	})

@@ -10,49 +10,47 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// parts cuts a key and digests from a text.
-func parts(text []byte) (Key, []Digest, string, int, time.Duration) {
+// putArgsAliasing returns arguments for Put whose key and digests share the memory of text.
+func putArgsAliasing(text []byte) (Key, []Digest, string, int, time.Duration) {
 	s := unsafe.String(&text[0], len(text)) // as a decoder that does not copy
 	return Key{s[:10], s[10:20]}, []Digest{{s[20:30], text[30:40]}}, "done", 0, time.Hour
 }
 
-func TestAgree(t *testing.T) {
+func TestGetMatchesOnlyIfDigestsOfCommonSchemesAreEqual(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		kept, given []Digest
-		want        Found
-		lenient     Found
+		stored, given []Digest
+		want          Found
+		lenient       Found // the result when Get accepts digests with no scheme in common
 	}{
-		"none on either side":       {nil, nil, Match, Match},
-		"the same":                  {ds("a", "1"), ds("a", "1"), Match, Match},
-		"another":                   {ds("a", "1"), ds("a", "2"), Mismatch, Mismatch},
-		"a part of it":              {ds("a", "12"), ds("a", "1"), Mismatch, Mismatch},
-		"one of two":                {ds("a", "1", "b", "2"), ds("b", "2"), Match, Match},
-		"one of two differs":        {ds("a", "1", "b", "2"), ds("a", "1", "b", "3"), Mismatch, Mismatch},
-		"in another order":          {ds("a", "1", "b", "2"), ds("b", "2", "a", "1"), Match, Match},
-		"a scheme more, on each":    {ds("a", "1", "b", "2"), ds("a", "1", "c", "2"), Match, Match},
-		"none kept":                 {nil, ds("a", "1"), Mismatch, Match},
-		"none given":                {ds("a", "1"), nil, Mismatch, Match},
-		"no scheme in common":       {ds("a", "1"), ds("b", "1"), Mismatch, Match},
-		"schemes have their case":   {ds("a", "1"), ds("A", "1"), Mismatch, Match},
-		"text moved over the seams": {ds("ab", "c"), ds("a", "bc"), Mismatch, Match},
+		"none on either side":                    {nil, nil, Match, Match},
+		"the same":                               {digestsOf("a", "1"), digestsOf("a", "1"), Match, Match},
+		"different value":                        {digestsOf("a", "1"), digestsOf("a", "2"), Mismatch, Mismatch},
+		"prefix of the value":                    {digestsOf("a", "12"), digestsOf("a", "1"), Mismatch, Mismatch},
+		"one of two":                             {digestsOf("a", "1", "b", "2"), digestsOf("b", "2"), Match, Match},
+		"one of two differs":                     {digestsOf("a", "1", "b", "2"), digestsOf("a", "1", "b", "3"), Mismatch, Mismatch},
+		"in another order":                       {digestsOf("a", "1", "b", "2"), digestsOf("b", "2", "a", "1"), Match, Match},
+		"one extra scheme on each side":          {digestsOf("a", "1", "b", "2"), digestsOf("a", "1", "c", "2"), Match, Match},
+		"none stored":                            {nil, digestsOf("a", "1"), Mismatch, Match},
+		"none given":                             {digestsOf("a", "1"), nil, Mismatch, Match},
+		"no scheme in common":                    {digestsOf("a", "1"), digestsOf("b", "1"), Mismatch, Match},
+		"schemes are case-sensitive":             {digestsOf("a", "1"), digestsOf("A", "1"), Mismatch, Match},
+		"same concatenation of scheme and value": {digestsOf("ab", "c"), digestsOf("a", "bc"), Mismatch, Match},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := setup(t, 1<<20)
-			m.Put(key(1), row.kept, "done", 0, time.Hour)
+			m := newCache(t, 1<<20)
+			m.Put(key(1), row.stored, "done", 0, time.Hour)
 			for accept, want := range map[bool]Found{false: row.want, true: row.lenient} {
 				if v, f := m.Get(key(1), row.given, accept); f != want || v != "done" {
-					t.Errorf("accepting %v: %d, %q; want %d", accept, f, v, want)
+					t.Errorf("Get(lenient=%v) = %d, %q; want %d with the stored value", accept, f, v, want)
 				}
 			}
 		})
 	}
 }
 
-// TestAgreesWithServer: no pair of digest sets means something else here than in
-// the store's rules.
-func TestAgreesWithServer(t *testing.T) {
+func TestDigestComparisonMatchesTheServers(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	r := rand.New(rand.NewPCG(seed, 1))
@@ -67,13 +65,13 @@ func TestAgreesWithServer(t *testing.T) {
 	}
 	for range 5000 {
 		kept, stored := draw()
-		given, asked := draw()
+		given, requested := draw()
 		_, ours := copyKey(key(1), kept)
 		for _, accept := range []bool{false, true} {
-			a := claim.Compare(stored, asked)
+			a := claim.Compare(stored, requested)
 			want := a == claim.Agree || a == claim.NoCommon && accept
 			if agree(ours, given, accept) != want {
-				t.Fatalf("kept %v, given %v, accepting %v: not %v", kept, given, accept, want)
+				t.Fatalf("stored %v, given %v, lenient %v: agree differs from claim.Compare, want %v", kept, given, accept, want)
 			}
 		}
 	}

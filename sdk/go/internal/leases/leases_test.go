@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func setup(t testing.TB) *Table {
+func newTable(t testing.TB) *Table {
 	t.Helper()
 	h, err := New(time.Now)
 	if err != nil {
@@ -25,9 +25,10 @@ func setup(t testing.TB) *Table {
 
 func key(i int) Key { return Key{Consumer: "orders", EventID: "event-" + strconv.Itoa(i)} }
 
-func in(d time.Duration) time.Time { return time.Now().Add(d) }
+func fromNow(d time.Duration) time.Time { return time.Now().Add(d) }
 
-func wants(t *testing.T, h *Table, k Key, attempt string, left time.Duration) {
+// wantHolder checks which attempt holds k ("" for none) and the lease time left (0 if unlimited).
+func wantHolder(t *testing.T, h *Table, k Key, attempt string, left time.Duration) {
 	t.Helper()
 	a, l, ok := h.Held(k, time.Now())
 	if a != attempt || l != left || ok != (attempt != "") {
@@ -35,81 +36,79 @@ func wants(t *testing.T, h *Table, k Key, attempt string, left time.Duration) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestNewRequiresAClock(t *testing.T) {
 	t.Parallel()
 	if _, err := New(nil); err == nil {
-		t.Error("a table without a clock is made")
+		t.Error("New(nil) succeeded, want an error")
 	}
 }
 
-func TestLease(t *testing.T) {
+func TestFirstAttemptHoldsAKeyUntilItsLeaseExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, k := setup(t), key(7)
-		if !h.Add(k, "a", in(time.Minute)) || h.Add(k, "b", in(time.Hour)) {
-			t.Error("it is not the first attempt's")
+		h, k := newTable(t), key(7)
+		if !h.Add(k, "a", fromNow(time.Minute)) || h.Add(k, "b", fromNow(time.Hour)) {
+			t.Error("want Add to succeed for the first attempt and fail for the second")
 		}
-		wants(t, h, k, "a", time.Minute)
-		wants(t, h, Key{Consumer: "other", EventID: k.EventID}, "", 0)
+		wantHolder(t, h, k, "a", time.Minute)
+		wantHolder(t, h, Key{Consumer: "other", EventID: k.EventID}, "", 0)
 		time.Sleep(time.Minute - time.Nanosecond)
-		wants(t, h, k, "a", 1)
-		if h.Add(k, "b", in(time.Hour)) {
-			t.Error("it is lost before its end")
+		wantHolder(t, h, k, "a", 1)
+		if h.Add(k, "b", fromNow(time.Hour)) {
+			t.Error("a second attempt took the key 1ns before the lease expired")
 		}
 		time.Sleep(time.Nanosecond)
-		wants(t, h, k, "", 0)
-		if !h.Add(k, "b", in(time.Hour)) {
-			t.Error("it is kept after its end")
+		wantHolder(t, h, k, "", 0)
+		if !h.Add(k, "b", fromNow(time.Hour)) {
+			t.Error("a second attempt could not take the key after the lease expired")
 		}
 		h.Drop(k, "a")
-		wants(t, h, k, "b", time.Hour)
+		wantHolder(t, h, k, "b", time.Hour)
 	})
 }
 
-func TestUntilDropped(t *testing.T) {
+func TestLeaseWithoutExpiryLastsUntilItsHolderDropsIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, k := setup(t), key(7)
+		h, k := newTable(t), key(7)
 		h.Add(k, "a", time.Time{})
 		time.Sleep(1000 * time.Hour)
-		wants(t, h, k, "a", 0)
+		wantHolder(t, h, k, "a", 0)
 		if h.Add(k, "b", time.Time{}) {
-			t.Error("it is another's")
+			t.Error("a second attempt took a key that is still held")
 		}
 		h.Drop(k, "b")
 		h.Drop(key(8), "a")
-		wants(t, h, k, "a", 0)
+		wantHolder(t, h, k, "a", 0)
 		h.Drop(k, "a")
-		wants(t, h, k, "", 0)
+		wantHolder(t, h, k, "", 0)
 		h.Drop(k, "a")
 		if !h.Add(k, "b", time.Time{}) {
-			t.Error("it is not free")
+			t.Error("a second attempt could not take the dropped key")
 		}
 	})
 }
 
-func TestExtended(t *testing.T) {
+func TestHolderExtendsItsLeaseByAddingAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h, k := setup(t), key(7)
-		h.Add(k, "a", in(time.Minute))
+		h, k := newTable(t), key(7)
+		h.Add(k, "a", fromNow(time.Minute))
 		time.Sleep(30 * time.Second)
-		if !h.Add(k, "a", in(time.Minute)) {
-			t.Error("it is not its own")
+		if !h.Add(k, "a", fromNow(time.Minute)) {
+			t.Error("Add by the holder = false, want true")
 		}
-		wants(t, h, k, "a", time.Minute)
+		wantHolder(t, h, k, "a", time.Minute)
 		h.Add(k, "a", time.Time{})
 		time.Sleep(time.Hour)
-		wants(t, h, k, "a", 0)
+		wantHolder(t, h, k, "a", 0)
 	})
 }
 
-// TestFull: a table that is full tracks no more, counts what it does not, still
-// knows its own, and finds room in what lapsed.
-func TestFull(t *testing.T) {
+func TestFullTableRefusesNewKeysUntilLeasesExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		h := setup(t)
+		h := newTable(t)
 		held, until := 0, time.Now().Add(time.Minute)
 		var refused Key
 		for i := range 2 * KeysMax {
@@ -120,28 +119,27 @@ func TestFull(t *testing.T) {
 			}
 		}
 		if held != KeysMax || h.Untracked() != KeysMax {
-			t.Errorf("of %d keys %d are held, and %d were not tracked", 2*KeysMax, held, h.Untracked())
+			t.Errorf("of %d keys, %d are held and %d counted as untracked; want half each", 2*KeysMax, held, h.Untracked())
 		}
-		wants(t, h, refused, "", 0)
-		if wants(t, h, key(1), "a", time.Minute); !h.Add(key(1), "a", until.Add(time.Hour)) {
-			t.Error("its own are not extended")
+		wantHolder(t, h, refused, "", 0)
+		if wantHolder(t, h, key(1), "a", time.Minute); !h.Add(key(1), "a", until.Add(time.Hour)) {
+			t.Error("the full table refused to extend a lease that it holds")
 		}
 		time.Sleep(time.Minute)
 		if !h.Add(refused, "b", time.Time{}) {
-			t.Error("lapsed ones make no room")
+			t.Error("Add = false after the leases expired, want their slots to be reused")
 		}
-		wants(t, h, refused, "b", 0)
-		wants(t, h, key(1), "a", time.Hour)
+		wantHolder(t, h, refused, "b", 0)
+		wantHolder(t, h, key(1), "a", time.Hour)
 		if s := h.shard(refused); len(s.mu.keys) > 2 {
-			t.Errorf("%d keys stay in the shard", len(s.mu.keys))
+			t.Errorf("the shard has %d keys, want at most the 2 unexpired ones", len(s.mu.keys))
 		}
 	})
 }
 
-// TestRaces: of all attempts that want a key at the same time one holds it.
-func TestRaces(t *testing.T) {
+func TestConcurrentAttemptsNeverHoldTheSameKey(t *testing.T) {
 	t.Parallel()
-	h := setup(t)
+	h := newTable(t)
 	var holders [20]atomic.Int32
 	var all sync.WaitGroup
 	for g := range 8 {
@@ -152,7 +150,7 @@ func TestRaces(t *testing.T) {
 					continue
 				}
 				if a, _, ok := h.Held(key(n), time.Now()); holders[n].Add(1) != 1 || !ok || a != attempt {
-					t.Errorf("key %d is %q's too", n, a)
+					t.Errorf("key %d is held by %q, want the attempt that just added it as its only holder", n, a)
 				}
 				holders[n].Add(-1)
 				h.Drop(key(n), attempt)
@@ -161,20 +159,20 @@ func TestRaces(t *testing.T) {
 	}
 	all.Wait()
 	for n := range holders {
-		wants(t, h, key(n), "", 0)
+		wantHolder(t, h, key(n), "", 0)
 	}
 }
 
-// BenchmarkHolding is what a claim and its completion pay; full is what a claim pays
-// whose key finds no room.
-func BenchmarkHolding(b *testing.B) {
+// "add and drop" is the cost of a claim and its completion. "full" is the cost of a claim
+// when the table has no capacity left.
+func BenchmarkLeaseTracking(b *testing.B) {
 	keys := make([]Key, 1<<12)
 	for i := range keys {
 		keys[i] = key(i)
 	}
 	until := time.Now().Add(time.Hour)
 	b.Run("add and drop", func(b *testing.B) {
-		h := setup(b)
+		h := newTable(b)
 		var callers atomic.Int64
 		b.ReportAllocs()
 		b.RunParallel(func(pb *testing.PB) {
@@ -186,7 +184,7 @@ func BenchmarkHolding(b *testing.B) {
 		})
 	})
 	b.Run("held", func(b *testing.B) {
-		h := setup(b)
+		h := newTable(b)
 		h.Add(keys[0], "a", until)
 		now := time.Now()
 		b.ReportAllocs()
@@ -195,7 +193,7 @@ func BenchmarkHolding(b *testing.B) {
 		}
 	})
 	b.Run("full", func(b *testing.B) {
-		h := setup(b)
+		h := newTable(b)
 		for i := range 2 * KeysMax {
 			h.Add(key(1_000_000+i), "a", until)
 		}

@@ -2,10 +2,10 @@ package replication
 
 import "testing"
 
-func TestRequired(t *testing.T) {
+func TestRequiredStandbyCountFollowsThePostgresSettings(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		names, level string
+		names, level string // synchronous_standby_names and synchronous_commit
 		want         int
 	}{
 		{"", "on", 0}, {"*", "off", 0}, {"*", "local", 0},
@@ -13,7 +13,7 @@ func TestRequired(t *testing.T) {
 		{"2 (a, b)", "on", 2}, {"FIRST 2(a, b, c)", "remote_apply", 2}, {" any 3 (*)", "on", 3},
 	} {
 		if got := required(c.names, c.level); got != c.want {
-			t.Errorf("%q at %s: %d, want %d", c.names, c.level, got, c.want)
+			t.Errorf("required(%q, %q) = %d, want %d", c.names, c.level, got, c.want)
 		}
 	}
 }

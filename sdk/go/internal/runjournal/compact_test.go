@@ -16,9 +16,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// TestMove: runs that take long do not keep the files that came after them, and are
-// there after any crash; so are results that wait long.
-func TestMove(t *testing.T) {
+// Compaction moves open and unreconciled runs to the end of the log, so that they do not keep
+// later files from being deleted. The moved runs must survive a crash.
+func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -28,61 +28,59 @@ func TestMove(t *testing.T) {
 	must(t, begin(t, j, 1).Ran(completion(1, 20_000)))
 	must(t, begin(t, j, 2).Unknown())
 	void := begin(t, j, 3)
-	moved, most := 0, 310
+	moved, runs := 0, 310
 	if os.Getenv("WARIFU_SOAK") != "" {
-		most = 5000
+		runs = 5000
 	}
-	for n := 10; n < most; n++ {
+	for n := 10; n < runs; n++ {
 		before := j.mu.list[0].at
 		must(t, begin(t, j, n).Ran(completion(n, 1000)))
 		entries, mark, err := j.Pending(Mark{}, 10)
 		must(t, err)
-		must(t, j.Settled(mark.Of(len(entries)-1))) // of all that wait, this one
+		must(t, j.Settled(mark.Of(len(entries)-1))) // settles only the newest run
 		if j.mu.list[0].at > before {
 			moved++
 		}
 		if j.log.Stats().Bytes > compactThreshold(BytesMin)+4096 {
-			t.Fatalf("files of %d bytes", j.log.Stats().Bytes)
+			t.Fatalf("the log has %d bytes, want at most the compaction threshold plus 4096", j.log.Stats().Bytes)
 		}
 		if n%100 == 0 {
 			again := openOn(t, fsys.Crash(rng))
-			wantPending(t, again, mayHaveRun(0), ran(1, 20_000), mayHaveRun(2), mayHaveRun(3))
+			wantPending(t, again, unknownOutcomeEntry(0), completedEntry(1, 20_000), unknownOutcomeEntry(2), unknownOutcomeEntry(3))
 			must(t, again.Close())
 		}
 	}
 	if moved < 2 {
-		t.Errorf("moved %d times", moved)
+		t.Errorf("compaction moved the oldest run %d times, want at least 2", moved)
 	}
 	must(t, long.Ran(completion(0, 100)))
 	must(t, void.Void())
 	must(t, j.Close())
 	j = openOn(t, fsys)
-	wantPending(t, j, ran(0, 100), ran(1, 20_000), mayHaveRun(2))
-	_, mark := pending(t, j)
+	wantPending(t, j, completedEntry(0, 100), completedEntry(1, 20_000), unknownOutcomeEntry(2))
+	_, mark := allPending(t, j)
 	must(t, j.Settled(mark))
 	must(t, j.Close())
 	wantPending(t, openOn(t, fsys))
 }
 
-// TestTrimBesideBegin: a run whose record is written, and whose caller does not know
-// yet where, is not removed with what came after it.
-func TestTrimBesideBegin(t *testing.T) {
+// The test stops halfway through Begin: run 0 is in the log, but the index does not have its
+// position yet.
+func TestTrimKeepsARunWhoseBeginIsInFlight(t *testing.T) {
 	t.Parallel()
 	fsys := disktest.New()
 	j := openOn(t, fsys)
-	it := &item{entry: mayHaveRun(0)}
+	it := &item{entry: unknownOutcomeEntry(0)}
 	rec, err := j.reserve(it)
 	must(t, err)
 	_, err = j.log.Append(background, filelog.Batch{Body: rec, Count: 1, Oldest: filelog.Never})
 	must(t, err)
 	must(t, begin(t, j, 1).Void())
 	must(t, j.trim())
-	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), mayHaveRun(0))
+	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), unknownOutcomeEntry(0))
 }
 
-// TestMoveDiskFull: without space for a copy, runs end as long as there is any for
-// their ends, and what is held stays.
-func TestMoveDiskFull(t *testing.T) {
+func TestFullDiskAtCompactionLosesNoRun(t *testing.T) {
 	t.Parallel()
 	fsys := disktest.New()
 	j := openOn(t, fsys)
@@ -98,19 +96,18 @@ func TestMoveDiskFull(t *testing.T) {
 		return nil
 	})
 	for range 5 {
-		if _, err := j.Begin(t.Context(), run(n)); !errors.Is(err, ErrFull) {
-			t.Errorf("begin: %v", err)
+		if _, err := j.Begin(t.Context(), sampleRun(n)); !errors.Is(err, ErrFull) {
+			t.Errorf("Begin on a full disk = %v, want ErrFull", err)
 		}
 	}
 	fsys.Inject(nil)
 	begin(t, j, n)
-	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), mayHaveRun(0), mayHaveRun(n))
+	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), unknownOutcomeEntry(0), unknownOutcomeEntry(n))
 }
 
-// TestConcurrent: many runs and a reconciler at once, in a journal so small that
-// runs are refused and moved all the time, then a crash: every run that ran was
-// reconciled as such, or is there.
-func TestConcurrent(t *testing.T) {
+// The journal is so small that it constantly refuses runs and compacts. After a crash, every
+// run that was not voided must have been reconciled or still be pending.
+func TestConcurrentRunsAndReconciliationLoseNoRun(t *testing.T) {
 	t.Parallel()
 	const callers, each = 8, 60
 	seed := testseed.New(t)
@@ -147,7 +144,7 @@ func TestConcurrent(t *testing.T) {
 		writers.Go(func() {
 			for i := range each {
 				n := c*each + i
-				e := one(t, j, n, rng)
+				e := recordRandomRun(t, j, n, rng)
 				mu.Lock()
 				if e != nil {
 					want[e.EventID] = *e
@@ -165,21 +162,22 @@ func TestConcurrent(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if s := j.Stats(); s.Open != 0 || s.Bytes > BytesMin {
-		t.Errorf("stats %+v", s)
+		t.Errorf("stats = %+v, want no open run and at most BytesMin bytes", s)
 	}
 }
 
-// one makes a run, once there is room for it, and returns what is to be pending of it.
-func one(t *testing.T, j *Journal, n int, rng *rand.Rand) *Entry {
+// recordRandomRun begins run n, retrying while the journal is full, and ends it in a random way.
+// It returns the entry that should be pending, or nil for a voided run.
+func recordRandomRun(t *testing.T, j *Journal, n int, rng *rand.Rand) *Entry {
 	t.Helper()
-	o, err := j.Begin(background, run(n))
-	for ; errors.Is(err, ErrFull); o, err = j.Begin(background, run(n)) {
+	o, err := j.Begin(background, sampleRun(n))
+	for ; errors.Is(err, ErrFull); o, err = j.Begin(background, sampleRun(n)) {
 	}
 	if err != nil {
 		t.Error(err)
 		return nil
 	}
-	e := mayHaveRun(n)
+	e := unknownOutcomeEntry(n)
 	switch rng.IntN(3) {
 	case 0:
 		err = o.Void()
@@ -189,7 +187,7 @@ func one(t *testing.T, j *Journal, n int, rng *rand.Rand) *Entry {
 	case 1:
 		err = o.Unknown()
 	default:
-		e, err = ran(n, 200), o.Ran(completion(n, 200))
+		e, err = completedEntry(n, 200), o.Ran(completion(n, 200))
 	}
 	if err != nil {
 		t.Error(err)

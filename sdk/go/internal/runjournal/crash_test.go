@@ -13,23 +13,23 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
-// step is what a journal had on disk before, during and after one call, and what has
-// to be pending before and after it.
+// step holds the disk images from before, during and after one journal call, and the entries
+// that must be pending before and after it.
 type step struct {
-	name    string
-	images  []map[string][]byte // one for each sync
-	was, is []Entry
+	name          string
+	images        []map[string][]byte // one for each sync
+	before, after []Entry
 }
 
-// history calls everything there is, over several files.
-func history(t *testing.T) (steps []step) {
+// recordSteps performs every journal operation, across several log files.
+func recordSteps(t *testing.T) (steps []step) {
 	t.Helper()
 	fsys := disktest.New()
 	j := openOn(t, fsys)
-	was := []Entry{}
-	do := func(name string, is []Entry, call func()) {
+	before := []Entry{}
+	do := func(name string, after []Entry, call func()) {
 		t.Helper()
-		s := step{name: name, images: []map[string][]byte{fsys.Image()}, was: was, is: is}
+		s := step{name: name, images: []map[string][]byte{fsys.Image()}, before: before, after: after}
 		fsys.Inject(func(op, _ string) error {
 			if op == "sync" {
 				s.images = append(s.images, fsys.Image())
@@ -37,45 +37,45 @@ func history(t *testing.T) (steps []step) {
 			return nil
 		})
 		call()
-		s.images, was = append(s.images, fsys.Image()), is
+		s.images, before = append(s.images, fsys.Image()), after
 		steps = append(steps, s)
 	}
 	var a, b, c *Handle
-	do("begin 0", []Entry{mayHaveRun(0)}, func() { a = begin(t, j, 0) })
-	do("begin 1", []Entry{mayHaveRun(0), mayHaveRun(1)}, func() { b = begin(t, j, 1) })
-	do("ran 1", []Entry{mayHaveRun(0), ran(1, 50)}, func() { must(t, b.Ran(completion(1, 50))) })
-	do("begin 2", []Entry{mayHaveRun(0), ran(1, 50), mayHaveRun(2)}, func() { c = begin(t, j, 2) })
-	do("void 2", []Entry{mayHaveRun(0), ran(1, 50)}, func() { must(t, c.Void()) })
-	do("begin 3", []Entry{mayHaveRun(0), ran(1, 50), mayHaveRun(3)}, func() { c = begin(t, j, 3) })
-	do("unknown 3", []Entry{mayHaveRun(0), ran(1, 50), mayHaveRun(3)}, func() { must(t, c.Unknown()) })
-	do("settle 1 and 3", []Entry{mayHaveRun(0)}, func() {
-		_, mark := pending(t, j)
+	do("begin 0", []Entry{unknownOutcomeEntry(0)}, func() { a = begin(t, j, 0) })
+	do("begin 1", []Entry{unknownOutcomeEntry(0), unknownOutcomeEntry(1)}, func() { b = begin(t, j, 1) })
+	do("ran 1", []Entry{unknownOutcomeEntry(0), completedEntry(1, 50)}, func() { must(t, b.Ran(completion(1, 50))) })
+	do("begin 2", []Entry{unknownOutcomeEntry(0), completedEntry(1, 50), unknownOutcomeEntry(2)}, func() { c = begin(t, j, 2) })
+	do("void 2", []Entry{unknownOutcomeEntry(0), completedEntry(1, 50)}, func() { must(t, c.Void()) })
+	do("begin 3", []Entry{unknownOutcomeEntry(0), completedEntry(1, 50), unknownOutcomeEntry(3)}, func() { c = begin(t, j, 3) })
+	do("unknown 3", []Entry{unknownOutcomeEntry(0), completedEntry(1, 50), unknownOutcomeEntry(3)}, func() { must(t, c.Unknown()) })
+	do("settle 1 and 3", []Entry{unknownOutcomeEntry(0)}, func() {
+		_, mark := allPending(t, j)
 		must(t, j.Settled(mark))
 	})
 	must(t, j.log.End())
-	do("begin 4, in the next file", []Entry{mayHaveRun(0), mayHaveRun(4)}, func() { b = begin(t, j, 4) })
-	do("ran 4", []Entry{mayHaveRun(0), ran(4, 40)}, func() { must(t, b.Ran(completion(4, 40))) })
-	do("move", []Entry{mayHaveRun(0), ran(4, 40)}, func() {
+	do("begin 4, in the next file", []Entry{unknownOutcomeEntry(0), unknownOutcomeEntry(4)}, func() { b = begin(t, j, 4) })
+	do("ran 4", []Entry{unknownOutcomeEntry(0), completedEntry(4, 40)}, func() { must(t, b.Ran(completion(4, 40))) })
+	do("move", []Entry{unknownOutcomeEntry(0), completedEntry(4, 40)}, func() {
 		j.compactBatch(j.mu.last)
 		must(t, j.trim())
 	})
-	do("ran 0", []Entry{ran(0, 10), ran(4, 40)}, func() { must(t, a.Ran(completion(0, 10))) })
-	do("settle 0", []Entry{ran(4, 40)}, func() {
+	do("ran 0", []Entry{completedEntry(0, 10), completedEntry(4, 40)}, func() { must(t, a.Ran(completion(0, 10))) })
+	do("settle 0", []Entry{completedEntry(4, 40)}, func() {
 		_, mark, err := j.Pending(Mark{}, 1)
 		must(t, err)
 		must(t, j.Settled(mark))
 	})
 	do("settle 4", []Entry{}, func() {
-		_, mark := pending(t, j)
+		_, mark := allPending(t, j)
 		must(t, j.Settled(mark))
 	})
 	do("close", []Entry{}, func() { must(t, j.Close()) })
 	return steps
 }
 
-// torn are the files after a crash between two of a step's images: what one wrote is
-// cut at a byte, every third one in the short form, and none is removed yet.
-func (s *step) torn(from, stride int, visit func(cut int, files map[string][]byte)) {
+// forEachCrashImage visits the files that a crash during the step could leave: the data written
+// between two images is cut at every stride-th byte, and no file is removed yet.
+func (s *step) forEachCrashImage(from, stride int, visit func(cut int, files map[string][]byte)) {
 	for i, after := range s.images[1:] {
 		before := s.images[i]
 		for name, b := range after {
@@ -89,38 +89,37 @@ func (s *step) torn(from, stride int, visit func(cut int, files map[string][]byt
 	}
 }
 
-// TestEveryByte: after a crash at any byte of any call, what is pending is what was
-// before the call or after it, and the journal goes on from there.
-func TestEveryByte(t *testing.T) {
+// The reopened journal must also accept and keep a new run.
+func TestCrashAtAnyByteLeavesTheStateBeforeOrAfterTheCall(t *testing.T) {
 	t.Parallel()
 	from, stride := int(testseed.New(t)%3), 3
 	if os.Getenv("WARIFU_SOAK") != "" {
 		from, stride = 0, 1
 	}
 	t.Logf("from byte %d, every %d", from, stride)
-	for _, s := range history(t) {
+	for _, s := range recordSteps(t) {
 		check := func(cut int, files map[string][]byte, also []Entry) {
 			t.Helper()
 			fsys := disktest.FromImage(files)
 			j := openOn(t, fsys)
-			got, mark := pending(t, j)
-			if !same(got, s.was) && !same(got, also) {
-				t.Fatalf("%s, cut at %d:\n%s", s.name, cut, cmp.Diff(s.was, got))
+			got, mark := allPending(t, j)
+			if !equalEntries(got, s.before) && !equalEntries(got, also) {
+				t.Fatalf("%s, cut at %d: pending entries match neither the state before nor after (-before +got):\n%s", s.name, cut, cmp.Diff(s.before, got))
 			}
 			must(t, begin(t, j, 77).Ran(completion(77, 3)))
 			must(t, j.Settled(mark))
 			must(t, j.Close())
 			j = openOn(t, fsys)
-			wantPending(t, j, ran(77, 3))
+			wantPending(t, j, completedEntry(77, 3))
 			must(t, j.Close())
 		}
-		check(-1, s.images[0], s.was)
-		s.torn(from, stride, func(cut int, files map[string][]byte) { check(cut, files, s.is) })
-		s.was = s.is
-		check(-1, s.images[len(s.images)-1], s.is)
+		check(-1, s.images[0], s.before)
+		s.forEachCrashImage(from, stride, func(cut int, files map[string][]byte) { check(cut, files, s.after) })
+		s.before = s.after
+		check(-1, s.images[len(s.images)-1], s.after)
 	}
 }
 
-func same(a, b []Entry) bool {
+func equalEntries(a, b []Entry) bool {
 	return slices.EqualFunc(a, b, func(x, y Entry) bool { return reflect.DeepEqual(x, y) })
 }

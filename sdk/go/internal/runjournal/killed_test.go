@@ -10,15 +10,16 @@ import (
 	"testing"
 )
 
-// child makes runs and says what was acknowledged, until it is killed.
-func child(path string) {
+// runChild is the child process, which TestMain starts. It begins runs, completes every third,
+// and prints each write that the journal acknowledged, until it is killed.
+func runChild(path string) {
 	j, err := Open(Config{Path: path, Clock: clock})
 	if err != nil {
 		fmt.Println(err)
 		os.Exit(1)
 	}
 	for n := 0; ; n++ {
-		o, err := j.Begin(background, run(n))
+		o, err := j.Begin(background, sampleRun(n))
 		if err != nil {
 			os.Exit(1)
 		}
@@ -33,12 +34,11 @@ func child(path string) {
 	}
 }
 
-// TestKilled: what a process said before SIGKILL is there for the next one.
-func TestKilled(t *testing.T) {
+func TestAcknowledgedWritesSurviveSIGKILL(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "runs")
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childPath+"="+path)
+	cmd.Env = append(os.Environ(), childPathEnv+"="+path)
 	out, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
@@ -47,29 +47,29 @@ func TestKilled(t *testing.T) {
 	for lines.Scan() {
 		what, n, _ := strings.Cut(lines.Text(), " ")
 		if _, err := fmt.Sscan(n, &begun); err != nil {
-			t.Fatal(lines.Text())
+			t.Fatalf("the child printed %q, want a run number", lines.Text())
 		}
 		if what == "ran" {
 			done = begun
 		}
 		if begun == 50 {
-			_ = cmd.Process.Kill() // what it says until then counts too
+			_ = cmd.Process.Kill() // lines printed before it dies count too
 		}
 	}
 	_ = cmd.Wait() // it was killed
 	if begun < 50 {
-		t.Fatalf("it ended after %d runs", begun)
+		t.Fatalf("the child exited after %d runs, want at least 50", begun)
 	}
 	j, err := Open(Config{Path: path, Clock: clock})
 	must(t, err)
 	t.Cleanup(func() { _ = j.Close() })
-	got, _ := pending(t, j)
+	got, _ := allPending(t, j)
 	if len(got) <= begun {
-		t.Fatalf("%d runs, and %d were begun", len(got), begun+1)
+		t.Fatalf("%d runs are pending, want at least the %d that were begun", len(got), begun+1)
 	}
 	for n := range begun + 1 {
-		if got[n].EventID != run(n).EventID || (n%3 == 0 && n <= done) != got[n].Ran && n <= done {
-			t.Errorf("run %d: %+v", n, got[n])
+		if got[n].EventID != sampleRun(n).EventID || (n%3 == 0 && n <= done) != got[n].Ran && n <= done {
+			t.Errorf("run %d = %+v, want its event ID, and Ran only for every third run", n, got[n])
 		}
 	}
 }

@@ -17,28 +17,29 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
-// known is what the model knows of a run.
-type known struct {
-	n     int
-	begun *Handle // nil once it has ended, or its process has
-	entry Entry
-	// Of the disk: must says that it is there after a crash; ran that its end is;
-	// mayRan that its end may be, settled that it has to be forgotten.
-	must, ran, mayRan, settled bool
+// modelRun is the model's view of one run.
+type modelRun struct {
+	n      int
+	handle *Handle // nil after the run has ended or the journal was reopened
+	entry  Entry
+	// What a reopened journal may contain. durable: the run must be there. ran: its completion
+	// durable be there. mayRan: its completion may be there. settled: the run must be gone.
+	durable, ran, mayRan, settled bool
 }
 
-// model is what a journal has to give.
+// model drives a journal and tracks what it must return.
 type model struct {
 	fsys   *disktest.FS // nil in memory
 	rng    *rand.Rand
 	j      *Journal
-	runs   []*known
+	runs   []*modelRun
 	next   int
 	faulty bool
 }
 
-// TestModel: random calls, faults, crashes and restarts, in memory and in files.
-func TestModel(t *testing.T) {
+// The operations include disk faults, crashes and restarts. The journal must never lose an
+// acknowledged run, bring back a settled one, or exceed its size limits.
+func TestRandomOperationsMatchAModel(t *testing.T) {
 	t.Parallel()
 	for name, inFiles := range map[string]bool{"memory": false, "files": true} {
 		t.Run(name, func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestModel(t *testing.T) {
 				}
 				if inFiles {
 					m.fsys = disktest.New()
-					actions["restart"], actions["crash"], actions["fault"], actions["move"] = m.restart, m.crash, m.fault, m.move
+					actions["restart"], actions["crash"], actions["fault"], actions["move"] = m.restart, m.crash, m.fault, m.compact
 				}
 				m.open(t)
 				defer func() { _ = m.j.Close() }()
@@ -61,7 +62,7 @@ func TestModel(t *testing.T) {
 }
 
 func init() {
-	if os.Getenv("WARIFU_SOAK") == "" { // the command line still has the last word
+	if os.Getenv("WARIFU_SOAK") == "" { // a command-line flag still overrides this
 		_ = flag.Set("rapid.checks", "30")
 	}
 }
@@ -77,56 +78,56 @@ func (m *model) open(t *rapid.T) {
 }
 
 func (m *model) begin(t *rapid.T) {
-	k := &known{n: m.next, entry: mayHaveRun(m.next)}
+	k := &modelRun{n: m.next, entry: unknownOutcomeEntry(m.next)}
 	m.next++
-	o, err := m.j.Begin(background, run(k.n))
+	o, err := m.j.Begin(background, sampleRun(k.n))
 	if err != nil {
 		if !errors.Is(err, ErrFull) && !errors.Is(err, ErrBroken) {
-			t.Fatal(err)
+			t.Fatalf("Begin = %v, want nil, ErrFull or ErrBroken", err)
 		}
-		k.settled = !m.faulty // it may come to the disk with a fault only
+		k.settled = !m.faulty // a refused run can reach the disk only during a fault
 	}
-	k.begun, k.must = o, err == nil
+	k.handle, k.durable = o, err == nil
 	m.runs = append(m.runs, k)
 }
 
-// pick returns one of the runs that are under way.
-func (m *model) pick(t *rapid.T) *known {
-	var under []*known
+// pick returns one of the open runs.
+func (m *model) pick(t *rapid.T) *modelRun {
+	var open []*modelRun
 	for _, k := range m.runs {
-		if k.begun != nil {
-			under = append(under, k)
+		if k.handle != nil {
+			open = append(open, k)
 		}
 	}
-	if len(under) == 0 {
-		t.Skip("none is under way") // rapid
+	if len(open) == 0 {
+		t.Skip("no run is open") // rapid then draws another action
 	}
-	return rapid.SampledFrom(under).Draw(t, "run")
+	return rapid.SampledFrom(open).Draw(t, "run")
 }
 
 func (m *model) ran(t *rapid.T) {
 	k := m.pick(t)
 	size := rapid.SampledFrom([]int{1, 10, 500, 3000, 20_000}).Draw(t, "bytes")
-	err := k.begun.Ran(completion(k.n, size))
-	if k.mayRan = true; err != nil { // it stays under way
+	err := k.handle.Ran(completion(k.n, size))
+	if k.mayRan = true; err != nil { // the run stays open
 		if !m.faulty {
 			t.Fatal(err)
 		}
 		return
 	}
-	k.entry, k.ran, k.begun = ran(k.n, size), true, nil
+	k.entry, k.ran, k.handle = completedEntry(k.n, size), true, nil
 }
 
 func (m *model) void(t *rapid.T) {
 	k := m.pick(t)
-	must(t, k.begun.Void())
-	k.begun, k.must, k.settled = nil, false, !m.faulty
+	must(t, k.handle.Void())
+	k.handle, k.durable, k.settled = nil, false, !m.faulty
 }
 
 func (m *model) unknown(t *rapid.T) {
 	k := m.pick(t)
-	must(t, k.begun.Unknown())
-	k.begun = nil
+	must(t, k.handle.Unknown())
+	k.handle = nil
 }
 
 func (m *model) settle(t *rapid.T) {
@@ -137,13 +138,13 @@ func (m *model) settle(t *rapid.T) {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		i := slices.IndexFunc(m.runs, func(k *known) bool { return k.entry.EventID == e.EventID })
+		i := slices.IndexFunc(m.runs, func(k *modelRun) bool { return k.entry.EventID == e.EventID })
 		k := m.runs[i]
-		k.must, k.settled = false, err == nil // what is told is on disk
+		k.durable, k.settled = false, err == nil // a successful Settled is durable
 	}
 }
 
-func (m *model) move(*rapid.T) {
+func (m *model) compact(*rapid.T) {
 	m.j.compacting.Lock()
 	defer m.j.compacting.Unlock()
 	m.j.compactBatch(m.j.mu.last)
@@ -166,54 +167,54 @@ func (m *model) fault(t *rapid.T) {
 func (m *model) restart(t *rapid.T) {
 	m.fsys.Inject(nil)
 	must(t, m.j.Close())
-	m.found(t)
+	m.reopen(t)
 }
 
 func (m *model) crash(t *rapid.T) {
 	old := m.j
 	m.fsys = m.fsys.Crash(m.rng)
-	m.found(t)
+	m.reopen(t)
 	_ = old.Close() // on its own file system
 }
 
-// found opens what is on the disk, and takes what it finds for what it knows.
-func (m *model) found(t *rapid.T) {
+// reopen opens the journal again, checks its content against the model, and adopts that content.
+func (m *model) reopen(t *rapid.T) {
 	m.open(t)
-	got, _ := pending(t, m.j)
-	at := map[string]*Entry{}
+	got, _ := allPending(t, m.j)
+	byEventID := map[string]*Entry{}
 	for i := range got {
-		at[got[i].EventID] = &got[i]
+		byEventID[got[i].EventID] = &got[i]
 	}
 	for _, k := range m.runs {
-		e := at[k.entry.EventID]
-		delete(at, k.entry.EventID)
+		e := byEventID[k.entry.EventID]
+		delete(byEventID, k.entry.EventID)
 		switch {
-		case e == nil && k.must:
+		case e == nil && k.durable:
 			t.Fatalf("run %d is lost", k.n)
 		case e == nil:
-			k.settled = true // for good
+			k.settled = true // it must not come back later
 		case k.settled:
 			t.Fatalf("run %d was settled, and is back", k.n)
 		case k.ran && !reflect.DeepEqual(&k.entry, e) && omitted(e) == 0:
 			t.Fatalf("run %d: %s", k.n, cmp.Diff(&k.entry, e))
 		case e.Ran && !k.mayRan:
-			t.Fatalf("run %d has an end that nobody gave it", k.n)
+			t.Fatalf("run %d has a completion, but Ran was never called for it", k.n)
 		}
-		if k.begun = nil; e != nil {
-			k.entry, k.must, k.ran = *e, true, e.Ran
+		if k.handle = nil; e != nil {
+			k.entry, k.durable, k.ran = *e, true, e.Ran
 		}
 	}
-	if len(at) > 0 {
-		t.Fatalf("runs that nobody began: %v", at)
+	if len(byEventID) > 0 {
+		t.Fatalf("the journal has runs that were never begun: %v", byEventID)
 	}
 }
 
-// check compares with what this process knows.
+// check compares the pending entries and the sizes with the model after every action.
 func (m *model) check(t *rapid.T) {
-	got, _ := pending(t, m.j)
+	got, _ := allPending(t, m.j)
 	var want []Entry
 	for _, k := range m.runs {
-		if k.must && k.begun == nil {
+		if k.durable && k.handle == nil {
 			want = append(want, k.entry)
 		}
 	}
@@ -222,7 +223,7 @@ func (m *model) check(t *rapid.T) {
 	}
 	for i := range want {
 		if omitted(&got[i]) != 0 && got[i].EventID == want[i].EventID {
-			c := want[i].Completion // there was no room for its body: see TestFull
+			c := want[i].Completion // a full journal omits the body
 			c.Body, c.Omitted, c.SHA256 = nil, got[i].Completion.Omitted, got[i].Completion.SHA256
 		}
 		if !reflect.DeepEqual(want[i], got[i]) {
@@ -231,10 +232,10 @@ func (m *model) check(t *rapid.T) {
 	}
 	s := m.j.Stats()
 	if s.Waiting != len(got) || s.Bytes > s.BytesMax {
-		t.Fatalf("stats %+v, %d entries", s, len(got))
+		t.Fatalf("stats = %+v, want %d waiting entries and Bytes within BytesMax", s, len(got))
 	}
 	if m.fsys != nil && m.j.log.Stats().Bytes > diskBytesMax(BytesMin) {
-		t.Fatalf("files of %d bytes", m.j.log.Stats().Bytes)
+		t.Fatalf("the log has %d bytes, want at most diskBytesMax", m.j.log.Stats().Bytes)
 	}
 }
 

@@ -22,69 +22,67 @@ import (
 
 var background = context.Background()
 
-// TestLife: what was begun is pending once it has ended, in order of its begin,
-// until it is settled; what is void never is; what is under way is not yet.
-func TestLife(t *testing.T) {
+// Pending entries are in the order in which the runs began. Open and voided runs are not pending.
+func TestEndedRunsArePendingUntilSettled(t *testing.T) {
 	t.Parallel()
-	both(t, func(t *testing.T, fsys disk.FS) {
+	inMemoryAndOnDisk(t, func(t *testing.T, fsys disk.FS) {
 		t.Helper()
 		j := openOn(t, fsys)
-		var all []*Handle
+		var handles []*Handle
 		for n := range 5 {
-			all = append(all, begin(t, j, n))
+			handles = append(handles, begin(t, j, n))
 		}
 		wantPending(t, j)
-		must(t, all[3].Ran(completion(3, 10)))
-		must(t, all[0].Unknown())
-		must(t, all[1].Void())
-		must(t, all[2].Ran(completion(2, 10)))
-		wantPending(t, j, mayHaveRun(0), ran(2, 10), ran(3, 10))
+		must(t, handles[3].Ran(completion(3, 10)))
+		must(t, handles[0].Unknown())
+		must(t, handles[1].Void())
+		must(t, handles[2].Ran(completion(2, 10)))
+		wantPending(t, j, unknownOutcomeEntry(0), completedEntry(2, 10), completedEntry(3, 10))
 		if s := j.Stats(); s.Waiting != 3 || s.Open != 1 || s.Oldest != start || s.Broken || s.BytesMax != BytesMin {
-			t.Errorf("stats %+v", s)
+			t.Errorf("stats = %+v, want 3 waiting, 1 open, the first run as oldest, and a working journal", s)
 		}
 		entries, mark, err := j.Pending(Mark{}, 2)
 		if err != nil || len(entries) != 2 || entries[1].EventID != "order-2" {
-			t.Fatalf("two of them: %v, %v", entries, err)
+			t.Fatalf("Pending with limit 2 = %v, %v; want order-0 and order-2", entries, err)
 		}
 		must(t, j.Settled(mark))
-		must(t, j.Settled(mark)) // again is no harm
-		wantPending(t, j, ran(3, 10))
-		for _, err := range []error{all[3].Ran(Completion{}), all[0].Void(), all[1].Unknown(), all[2].Void()} {
+		must(t, j.Settled(mark)) // settling twice is harmless
+		wantPending(t, j, completedEntry(3, 10))
+		for _, err := range []error{handles[3].Ran(Completion{}), handles[0].Void(), handles[1].Unknown(), handles[2].Void()} {
 			if !errors.Is(err, ErrEnded) {
-				t.Errorf("ended twice: %v", err)
+				t.Errorf("ending a run twice = %v, want ErrEnded", err)
 			}
 		}
-		must(t, all[4].Void())
-		_, mark = pending(t, j)
+		must(t, handles[4].Void())
+		_, mark = allPending(t, j)
 		must(t, j.Settled(mark))
 		if s := j.Stats(); s.Waiting+s.Open != 0 || s.Bytes != 0 || !s.Oldest.IsZero() {
-			t.Errorf("nothing is left: %+v", s)
+			t.Errorf("stats = %+v, want an empty journal", s)
 		}
-		closeTest(t, j)
+		wantClosedJournalFails(t, j)
 	})
 }
 
-// closeTest: a closed journal has its callers fail closed.
-func closeTest(t *testing.T, j *Journal) {
+// wantClosedJournalFails closes j and checks that every later call returns ErrBroken.
+func wantClosedJournalFails(t *testing.T, j *Journal) {
 	t.Helper()
 	o := begin(t, j, 9)
 	must(t, j.Close())
 	must(t, j.Close())
-	_, beginErr := j.Begin(t.Context(), run(10))
+	_, beginErr := j.Begin(t.Context(), sampleRun(10))
 	_, _, pendingErr := j.Pending(Mark{}, 1)
 	for _, err := range []error{beginErr, pendingErr, o.Ran(Completion{}), o.Void(), o.Unknown(), j.Settled(Mark{})} {
 		if !errors.Is(err, ErrBroken) {
-			t.Errorf("closed: %v", err)
+			t.Errorf("call on a closed journal = %v, want ErrBroken", err)
 		}
 	}
 	if !j.Stats().Broken {
-		t.Error("closed, and not broken")
+		t.Error("Stats().Broken = false after Close, want true")
 	}
 }
 
-// TestRestart: on the real file system, what was under way may have run, the rest
-// is as it was, IDs are not used again, and nobody else gets in.
-func TestRestart(t *testing.T) {
+// The test uses the real file system. A run that was still open comes back as "may have run".
+func TestUnsettledRunsSurviveReopening(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Path: filepath.Join(t.TempDir(), "runs"), Clock: clock, BytesMax: BytesMin}
 	reopen := func() *Journal {
@@ -100,75 +98,75 @@ func TestRestart(t *testing.T) {
 	must(t, begin(t, j, 2).Void())
 	must(t, begin(t, j, 3).Unknown())
 	if _, err := Open(cfg); !errors.Is(err, ErrLocked) {
-		t.Errorf("a second one: %v", err)
+		t.Errorf("opening an open journal = %v, want ErrLocked", err)
 	}
 	must(t, j.Close())
 
 	j = reopen()
-	wantPending(t, j, mayHaveRun(0), ran(1, 5_000), mayHaveRun(3))
+	wantPending(t, j, unknownOutcomeEntry(0), completedEntry(1, 5_000), unknownOutcomeEntry(3))
 	_, mark, err := j.Pending(Mark{}, 1)
 	must(t, err)
-	must(t, j.Settled(mark)) // its neighbours stay
+	must(t, j.Settled(mark)) // settles run 0 only
 	begin(t, j, 4)
 	must(t, j.Close())
 
 	j = reopen()
-	wantPending(t, j, ran(1, 5_000), mayHaveRun(3), mayHaveRun(4))
-	_, mark = pending(t, j)
+	wantPending(t, j, completedEntry(1, 5_000), unknownOutcomeEntry(3), unknownOutcomeEntry(4))
+	_, mark = allPending(t, j)
 	must(t, j.Settled(mark))
 	if n := j.log.Stats().Records; n != 0 {
-		t.Errorf("all is settled, and %d records stay", n)
+		t.Errorf("the log has %d records after every run was settled, want 0", n)
 	}
 	must(t, j.Close())
 	wantPending(t, reopen())
 }
 
-// TestFull: the bound refuses runs before they begin. Those that began end all the
-// same: with short results whole, with long ones without them.
-func TestFull(t *testing.T) {
+// Runs that have begun can still end. A short result is stored whole, and a long one is
+// replaced by its hash.
+func TestFullJournalRefusesNewRunsButEndsOpenOnes(t *testing.T) {
 	t.Parallel()
-	both(t, func(t *testing.T, fsys disk.FS) {
+	inMemoryAndOnDisk(t, func(t *testing.T, fsys disk.FS) {
 		t.Helper()
 		j := openOn(t, fsys)
-		var all []*Handle
+		var handles []*Handle
 		var err error
 		for {
 			var o *Handle
-			if o, err = j.Begin(t.Context(), run(len(all))); err != nil {
+			if o, err = j.Begin(t.Context(), sampleRun(len(handles))); err != nil {
 				break
 			}
-			all = append(all, o)
+			handles = append(handles, o)
 		}
 		s := j.Stats()
-		if !errors.Is(err, ErrFull) || s.Refused != 1 || s.Bytes > BytesMin || s.Bytes < BytesMin-2*endReserveBytes || len(all) < 40 {
-			t.Fatalf("after %d: %v, %+v", len(all), err, s)
+		if !errors.Is(err, ErrFull) || s.Refused != 1 || s.Bytes > BytesMin || s.Bytes < BytesMin-2*endReserveBytes || len(handles) < 40 {
+			t.Fatalf("after %d runs: %v, stats %+v; want ErrFull after at least 40 runs, with the journal nearly full", len(handles), err, s)
 		}
-		must(t, all[0].Ran(completion(0, 2_000)))
-		must(t, all[1].Ran(completion(1, 700)))
-		got, _ := pending(t, j)
+		must(t, handles[0].Ran(completion(0, 2_000)))
+		must(t, handles[1].Ran(completion(1, 700)))
+		got, _ := allPending(t, j)
 		body := completion(0, 2_000).Body
 		sum := sha256.Sum256(body)
 		if c := got[0].Completion; c.Body != nil || c.Omitted != omittedTooLarge || !bytes.Equal(c.SHA256, sum[:]) || c.Metadata["n"] != "0" || c.Outcome != 1 {
-			t.Errorf("a long result: %+v", c)
+			t.Errorf("long result = %+v, want the body omitted as too large, with its hash, metadata and outcome", c)
 		}
-		wantPending(t, j, got[0], ran(1, 700))
-		for n, o := range all[2:] {
+		wantPending(t, j, got[0], completedEntry(1, 700))
+		for n, o := range handles[2:] {
 			must(t, o.Ran(completion(n+2, 700)))
 		}
-		if s := j.Stats(); s.Bytes > BytesMin || s.Waiting != len(all) {
-			t.Errorf("stats %+v", s)
+		if s := j.Stats(); s.Bytes > BytesMin || s.Waiting != len(handles) {
+			t.Errorf("stats = %+v, want every run waiting, within BytesMin", s)
 		}
 		_, mark, err := j.Pending(Mark{}, 10)
 		must(t, err)
 		must(t, j.Settled(mark))
-		must(t, begin(t, j, 900).Ran(completion(900, 3_000))) // there is room again, for long results too
-		got, _ = pending(t, j)
+		must(t, begin(t, j, 900).Ran(completion(900, 3_000))) // settling freed enough space for a long result
+		got, _ = allPending(t, j)
 		if last := got[len(got)-1]; len(last.Completion.Body) != 3_000 {
-			t.Errorf("%+v", last)
+			t.Errorf("last entry = %+v, want its body of 3000 bytes", last)
 		}
 		s = j.Stats()
 		must(t, j.Close())
-		if fsys != nil { // what is counted is what is there
+		if fsys != nil { // the counters match the files
 			if again := openOn(t, fsys).Stats(); again.Bytes != s.Bytes || again.Waiting != s.Waiting {
 				t.Errorf("stats %+v after a restart, %+v before", again, s)
 			}
@@ -176,8 +174,9 @@ func TestFull(t *testing.T) {
 	})
 }
 
-// TestForms: of a completion beyond any limit, how it ended is kept.
-func TestForms(t *testing.T) {
+// A completion that exceeds any size limit is marked as too large. "largest" is exactly at
+// the limits, and "left out" was already omitted by the caller.
+func TestOversizedCompletionKeepsItsOutcome(t *testing.T) {
 	t.Parallel()
 	big, many := strings.Repeat("x", metadataBytesMax+1), map[string]string{}
 	for n := range metadataMax + 1 {
@@ -196,27 +195,27 @@ func TestForms(t *testing.T) {
 		must(t, err)
 		c.Outcome = 2
 		must(t, begin(t, j, 1).Ran(c))
-		got, _ := pending(t, j)
-		k := got[0].Completion
-		if k.Outcome != 2 || (k.Omitted == omittedTooLarge) != (name != "largest" && name != "left out") {
-			t.Errorf("%s: kept %+v", name, k)
+		got, _ := allPending(t, j)
+		stored := got[0].Completion
+		if stored.Outcome != 2 || (stored.Omitted == omittedTooLarge) != (name != "largest" && name != "left out") {
+			t.Errorf("%s: stored %+v, want outcome 2, marked too large only if it exceeds a limit", name, stored)
 		}
-		if (name == "body" || name == "left out") && !bytes.Equal(k.SHA256, sum[:]) {
-			t.Errorf("%s: SHA-256 %x", name, k.SHA256)
+		if (name == "body" || name == "left out") && !bytes.Equal(stored.SHA256, sum[:]) {
+			t.Errorf("%s: SHA-256 = %x, want that of the omitted body", name, stored.SHA256)
 		}
-		if name == "largest" && len(k.Body) != bodyBytesMax {
-			t.Errorf("%s: %d bytes", name, len(k.Body))
+		if name == "largest" && len(stored.Body) != bodyBytesMax {
+			t.Errorf("%s: the body has %d bytes, want bodyBytesMax", name, len(stored.Body))
 		}
 		must(t, j.Close())
 		again, err := Open(Config{Path: "runs", BytesMax: 1 << 20, Clock: clock, fs: j.cfg.fs})
 		must(t, err)
-		wantSame(t, again, got)
+		wantPendingCompletions(t, again, got)
 	}
 }
 
-func wantSame(t fatal, j *Journal, want []Entry) {
+func wantPendingCompletions(t fatalT, j *Journal, want []Entry) {
 	t.Helper()
-	got, _ := pending(t, j)
+	got, _ := allPending(t, j)
 	if len(got) != len(want) {
 		t.Fatalf("%d entries, want %d", len(got), len(want))
 	}
@@ -228,15 +227,13 @@ func wantSame(t fatal, j *Journal, want []Entry) {
 	}
 }
 
-// TestLimits: runs within the contract are taken, those beyond are not; the limits
-// here are the contract's.
-func TestLimits(t *testing.T) {
+func TestRunsAreValidatedAgainstTheServersLimits(t *testing.T) {
 	t.Parallel()
 	if consumerBytesMax < claim.ConsumerCharsMax || eventBytesMax != claim.EventIDBytesMax || digestsMax != claim.DigestsMax ||
 		valueBytesMax != claim.DigestBytesMax || bodyBytesMax != claim.ResultBytesMax || typeBytesMax != 4*claim.ContentTypeMax ||
 		metadataMax != claim.MetadataMax || metadataBytesMax != claim.MetadataBytesMax ||
 		int32(omittedTooLarge) != int32(warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE) {
-		t.Error("the contract has other limits")
+		t.Error("the journal's limits differ from those in package claim or the protocol")
 	}
 	j := openOn(t, nil)
 	for name, edit := range map[string]func(*Run){
@@ -247,42 +244,42 @@ func TestLimits(t *testing.T) {
 		"digests":     func(r *Run) { r.Digests = make([]Digest, digestsMax+1) },
 		"value":       func(r *Run) { r.Digests[0].Value = make([]byte, valueBytesMax+1) },
 	} {
-		r := run(1)
+		r := sampleRun(1)
 		edit(&r)
 		if _, err := j.Begin(t.Context(), r); !errors.Is(err, ErrInvalid) || strings.Contains(err.Error(), "CANARY") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Begin = %v, want ErrInvalid without the run's content", name, err)
 		}
 	}
 	for _, cfg := range []Config{{}, {Clock: clock, BytesMax: 1}} {
 		if _, err := Open(cfg); err == nil {
-			t.Errorf("%+v is taken", cfg)
+			t.Errorf("Open(%+v) succeeded, want an error", cfg)
 		}
 	}
-	r := run(1)
+	r := sampleRun(1)
 	r.At = time.Time{}
 	o, err := j.Begin(t.Context(), r)
 	must(t, err)
-	r.Digests[0].Value[0] = 99 // the caller's own again
+	r.Digests[0].Value[0] = 99 // Begin must have copied it
 	must(t, o.Unknown())
-	got, _ := pending(t, j)
+	got, _ := allPending(t, j)
 	if got[0].At != start || got[0].Digests[0].Value[0] == 99 {
-		t.Errorf("%+v", got[0])
+		t.Errorf("entry = %+v, want the clock's time and the original digest", got[0])
 	}
 }
 
-// TestDiskFails: a run is not begun without the disk, and one that is stays until it
-// can be ended.
-func TestDiskFails(t *testing.T) {
+// A full disk is temporary, so the open run can end later. A failed sync breaks the journal
+// permanently.
+func TestDiskErrorRefusesNewRunsAndKeepsOpenOnes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		op    string
-		cause error
-		want  error
-		lasts bool
+		op        string
+		cause     error
+		want      error
+		permanent bool
 	}{{"write", syscall.ENOSPC, ErrFull, false}, {"sync", syscall.EIO, ErrBroken, true}} {
 		fsys := disktest.New()
 		j := openOn(t, fsys)
-		o, void := begin(t, j, 0), begin(t, j, 1)
+		open, void := begin(t, j, 0), begin(t, j, 1)
 		fsys.Inject(func(op, _ string) error {
 			if op == c.op {
 				return c.cause
@@ -290,35 +287,34 @@ func TestDiskFails(t *testing.T) {
 			return nil
 		})
 		must(t, void.Void())
-		if _, err := j.Begin(t.Context(), run(2)); !errors.Is(err, c.want) {
-			t.Errorf("begin: %v", err)
+		if _, err := j.Begin(t.Context(), sampleRun(2)); !errors.Is(err, c.want) {
+			t.Errorf("Begin = %v, want %v", err, c.want)
 		}
-		if err := o.Ran(completion(0, 10)); !errors.Is(err, c.want) {
-			t.Errorf("ran: %v", err)
+		if err := open.Ran(completion(0, 10)); !errors.Is(err, c.want) {
+			t.Errorf("Ran = %v, want %v", err, c.want)
 		}
 		wantPending(t, j)
-		if s := j.Stats(); s.Open != 1 || s.Refused != 1 || s.Broken != c.lasts {
-			t.Errorf("stats %+v", s)
+		if s := j.Stats(); s.Open != 1 || s.Refused != 1 || s.Broken != c.permanent {
+			t.Errorf("stats = %+v, want 1 open, 1 refused and Broken %t", s, c.permanent)
 		}
 		fsys.Inject(nil)
-		if c.lasts {
-			must(t, o.Unknown())
-			_, mark := pending(t, j)
+		if c.permanent {
+			must(t, open.Unknown())
+			_, mark := allPending(t, j)
 			if err := j.Settled(mark); !errors.Is(err, ErrBroken) {
-				t.Errorf("settle: %v", err)
+				t.Errorf("Settled = %v, want ErrBroken", err)
 			}
 			wantPending(t, j)
 		} else {
-			must(t, o.Ran(completion(0, 10))) // and the void run is forgotten with it
+			must(t, open.Ran(completion(0, 10))) // this write also removes the voided run
 			must(t, j.Close())
-			wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), ran(0, 10))
+			wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), completedEntry(0, 10))
 		}
 	}
 }
 
-// TestImpatient: who does not wait for the disk does not run, and what may have come
-// there is forgotten with the next write.
-func TestImpatient(t *testing.T) {
+// The canceled run may already be on disk. The next write removes it.
+func TestBeginCanceledDuringSyncLeavesNoRun(t *testing.T) {
 	t.Parallel()
 	fsys := disktest.New()
 	j := openOn(t, fsys)
@@ -333,31 +329,32 @@ func TestImpatient(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var caller sync.WaitGroup
 	caller.Go(func() {
-		if _, err := j.Begin(ctx, run(0)); !errors.Is(err, context.Canceled) {
-			t.Errorf("begin: %v", err)
+		if _, err := j.Begin(ctx, sampleRun(0)); !errors.Is(err, context.Canceled) {
+			t.Errorf("Begin canceled during the sync = %v, want context.Canceled", err)
 		}
 	})
 	<-syncing
 	cancel()
 	caller.Wait()
 	if s := j.Stats(); s.Bytes != 0 || s.Open != 0 {
-		t.Errorf("stats %+v", s)
+		t.Errorf("stats = %+v, want an empty journal", s)
 	}
 	close(proceed)
 	begin(t, j, 1)
-	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), mayHaveRun(1))
-	if _, err := j.Begin(ctx, run(2)); !errors.Is(err, context.Canceled) {
-		t.Errorf("begin: %v", err)
+	wantPending(t, openOn(t, disktest.FromImage(fsys.Image())), unknownOutcomeEntry(1))
+	if _, err := j.Begin(ctx, sampleRun(2)); !errors.Is(err, context.Canceled) {
+		t.Errorf("Begin with a canceled context = %v, want context.Canceled", err)
 	}
 	must(t, j.Close())
 }
 
-// TestRecordFormat: what earlier versions wrote is read.
-func TestRecordFormat(t *testing.T) {
+// Journals that earlier versions wrote must stay readable. The expected bytes are a begin
+// record (01), an end record (02) and a forget record (03).
+func TestRecordEncodingIsStable(t *testing.T) {
 	t.Parallel()
 	c := completion(1, 3)
 	c.SHA256, c.Omitted = []byte{7}, 1
-	r := run(1)
+	r := sampleRun(1)
 	b := appendForget(appendEnded(appendBegun(nil, 300, &r), 300, &c), []uint64{1, 305})
 	const want = "01ac02ccd6b9950d0609696e76656e746f7279076f726465722d3109617474656d70742d31020f7368613235362f6f726465722e763103010201" +
 		"0a7261772d7368613235360103" +
@@ -370,15 +367,15 @@ func TestRecordFormat(t *testing.T) {
 	must(t, s.replay(b, 3, 5))
 	it := s.find(300)
 	if it == nil || it.at != 5 || !it.entry.Ran || it.entry.Completion.Metadata["n"] != "1" || s.lastID != 305 {
-		t.Errorf("%+v", it)
+		t.Errorf("replayed item = %+v, want completed run 300 at position 5, and last ID 305", it)
 	}
 	if size := filelog.Size(len(appendBegun(nil, 300, &r))) + endSize(300, &c); it.size != size {
-		t.Errorf("counts for %d bytes, want %d", it.size, size)
+		t.Errorf("item size = %d bytes, want %d", it.size, size)
 	}
 	for n := range b {
 		var cut items
 		if err := cut.replay(b[:n], 3, 1); !errors.Is(err, ErrDamaged) {
-			t.Errorf("%d bytes of it: %v", n, err)
+			t.Errorf("replay of the first %d bytes = %v, want ErrDamaged", n, err)
 		}
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
-// childPath makes this process the one that TestKilled kills.
-const childPath = "WARIFU_RUNS_CHILD"
+// childPathEnv holds a journal path when this binary runs as the child process of the SIGKILL test.
+const childPathEnv = "WARIFU_RUNS_CHILD"
 
 func TestMain(m *testing.M) {
-	if path := os.Getenv(childPath); path != "" {
-		child(path)
+	if path := os.Getenv(childPathEnv); path != "" {
+		runChild(path)
 	}
 	goleak.VerifyTestMain(m)
 }
@@ -28,8 +28,8 @@ var start = time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
 
 func clock() time.Time { return start }
 
-// fatal is what tests and rapid's checks have in common.
-type fatal interface {
+// fatalT is the part of testing.T that rapid.T also has.
+type fatalT interface {
 	Helper()
 	Fatal(args ...any)
 	Fatalf(format string, args ...any)
@@ -44,7 +44,7 @@ func tryOpen(fsys disk.FS) (*Journal, error) {
 	return Open(cfg)
 }
 
-func openOn(t fatal, fsys disk.FS) *Journal {
+func openOn(t fatalT, fsys disk.FS) *Journal {
 	t.Helper()
 	j, err := tryOpen(fsys)
 	if err != nil {
@@ -53,8 +53,7 @@ func openOn(t fatal, fsys disk.FS) *Journal {
 	return j
 }
 
-// both runs a test in memory and in files.
-func both(t *testing.T, test func(t *testing.T, fsys disk.FS)) {
+func inMemoryAndOnDisk(t *testing.T, test func(t *testing.T, fsys disk.FS)) {
 	t.Helper()
 	for name, fsys := range map[string]disk.FS{"memory": nil, "files": disktest.New()} {
 		t.Run(name, func(t *testing.T) {
@@ -64,14 +63,14 @@ func both(t *testing.T, test func(t *testing.T, fsys disk.FS)) {
 	}
 }
 
-func run(n int) Run {
+func sampleRun(n int) Run {
 	return Run{
 		Consumer: "inventory", EventID: fmt.Sprintf("order-%d", n), AttemptID: fmt.Sprintf("attempt-%d", n),
 		Digests: []Digest{{"sha256/order.v1", []byte{1, 2, byte(n)}}, {"raw-sha256", []byte{3}}}, At: start.Add(time.Duration(n) * time.Second),
 	}
 }
 
-// completion has a body of some bytes.
+// completion returns the completion of run n, with a body of the given size.
 func completion(n, bytes int) Completion {
 	return Completion{
 		Outcome: int32(1 + n%2), Body: []byte(strings.Repeat(string(rune('a'+n%26)), bytes)), ContentType: "text/plain",
@@ -79,40 +78,39 @@ func completion(n, bytes int) Completion {
 	}
 }
 
-func begin(t fatal, j *Journal, n int) *Handle {
+func begin(t fatalT, j *Journal, n int) *Handle {
 	t.Helper()
-	o, err := j.Begin(background, run(n))
+	o, err := j.Begin(background, sampleRun(n))
 	if err != nil {
 		t.Fatalf("begin %d: %v", n, err)
 	}
 	return o
 }
 
-func must(t fatal, err error) {
+func must(t fatalT, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// pending is all there is.
-func pending(t fatal, j *Journal) ([]Entry, Mark) {
+func allPending(t fatalT, j *Journal) ([]Entry, Mark) {
 	t.Helper()
 	entries, m, err := j.Pending(Mark{}, 1<<20)
 	must(t, err)
 	return entries, m
 }
 
-func mayHaveRun(n int) Entry { return Entry{Run: run(n)} }
+func unknownOutcomeEntry(n int) Entry { return Entry{Run: sampleRun(n)} }
 
-func ran(n, bytes int) Entry {
+func completedEntry(n, bytes int) Entry {
 	c := completion(n, bytes)
-	return Entry{Run: run(n), Ran: true, Completion: &c}
+	return Entry{Run: sampleRun(n), Ran: true, Completion: &c}
 }
 
-func wantPending(t fatal, j *Journal, want ...Entry) {
+func wantPending(t fatalT, j *Journal, want ...Entry) {
 	t.Helper()
-	got, _ := pending(t, j)
+	got, _ := allPending(t, j)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("pending (-want +got):\n%s", diff)
 	}

@@ -19,8 +19,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// fullReplies are the replies that have generated code, with every text that
-// they can carry: %n% stands in for one.
+// fullReplies returns one reply of each type that has a generated decoder. Every string field
+// holds a distinct placeholder, such as %0001%.
 func fullReplies() []proto.Message {
 	n := 0
 	text := func() string { n++; return fmt.Sprintf("%%%04d%%", n) }
@@ -29,7 +29,7 @@ func fullReplies() []proto.Message {
 			Field: text(), Limit: text(), RequestId: text(), RetryAfter: durationpb.New(time.Second),
 		}}
 	}
-	answer := func() *warifuv1.ClaimResponse {
+	claimResponse := func() *warifuv1.ClaimResponse {
 		return &warifuv1.ClaimResponse{
 			Consumer: text(), EventId: text(), Accepted: proto.Bool(true), ExpiresAt: timestamppb.New(time.Unix(1, 2)),
 			Grant:  &warifuv1.Grant{Fence: 1, AttemptId: text()},
@@ -37,9 +37,9 @@ func fullReplies() []proto.Message {
 		}
 	}
 	return []proto.Message{
-		answer(),
+		claimResponse(),
 		&warifuv1.BatchClaimResponse{Results: []*warifuv1.BatchClaimResult{
-			{Result: &warifuv1.BatchClaimResult_Claim{Claim: answer()}}, {Result: &warifuv1.BatchClaimResult_Error{Error: failed()}},
+			{Result: &warifuv1.BatchClaimResult_Claim{Claim: claimResponse()}}, {Result: &warifuv1.BatchClaimResult_Error{Error: failed()}},
 		}},
 		&warifuv1.BatchCompleteResponse{Results: []*warifuv1.BatchCompleteResult{
 			{Result: &warifuv1.BatchCompleteResult_Complete{Complete: &warifuv1.CompleteResponse{Consumer: text(), EventId: text()}}},
@@ -52,7 +52,7 @@ func fullReplies() []proto.Message {
 	}
 }
 
-// textFields counts the text fields that the schema lets a message reach.
+// textFields counts the string fields of a message type, including nested ones.
 func textFields(d protoreflect.MessageDescriptor) (n int) {
 	for i := range d.Fields().Len() {
 		switch f := d.Fields().Get(i); f.Kind() {
@@ -66,9 +66,8 @@ func textFields(d protoreflect.MessageDescriptor) (n int) {
 	return n
 }
 
-// TestTextsOfRepliesAreUTF8: a reply in which any one text is not UTF-8 is
-// refused in the words of the plain codec.
-func TestTextsOfRepliesAreUTF8(t *testing.T) {
+// The test corrupts each string field in turn, and expects the error of proto.Unmarshal.
+func TestCodecRejectsInvalidUTF8InEveryStringField(t *testing.T) {
 	t.Parallel()
 	for _, m := range fullReplies() {
 		name := string(m.ProtoReflect().Descriptor().Name())
@@ -78,11 +77,11 @@ func TestTextsOfRepliesAreUTF8(t *testing.T) {
 		}
 		got := m.ProtoReflect().New().Interface()
 		if err := newCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(data), got); err != nil || !proto.Equal(got, m) {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: decoded %v, %v; want the original message", name, got, err)
 		}
 		texts := bytes.Count(data, []byte("%")) / 2
 		if want := textFields(m.ProtoReflect().Descriptor()); texts != want {
-			t.Errorf("%s: this test knows %d of %d texts", name, texts, want)
+			t.Errorf("%s: fullReplies fills %d string fields, want all %d", name, texts, want)
 		}
 		rest := data
 		for range texts {
@@ -99,8 +98,7 @@ func TestTextsOfRepliesAreUTF8(t *testing.T) {
 	}
 }
 
-// TestRepliesAreTheCallers: a reply shares no memory with the transport.
-func TestRepliesAreTheCallers(t *testing.T) {
+func TestDecodedReplyDoesNotAliasTheInputBuffer(t *testing.T) {
 	t.Parallel()
 	for _, m := range fullReplies() {
 		data, err := proto.Marshal(m)
@@ -113,13 +111,13 @@ func TestRepliesAreTheCallers(t *testing.T) {
 		}
 		clear(data)
 		if !proto.Equal(got, m) {
-			t.Errorf("%v became %v", m, got)
+			t.Errorf("clearing the input changed the decoded reply from %v to %v", m, got)
 		}
 	}
 }
 
-// TestStrangeReplies: what generated code cannot read is read by reflection.
-func TestStrangeReplies(t *testing.T) {
+// The codec falls back to reflection for input that the generated decoder cannot read.
+func TestUnusualInputDecodesAsWithProtoUnmarshal(t *testing.T) {
 	t.Parallel()
 	for name, data := range map[string]string{
 		"nothing": "", "unknown field": "\x7a\x01x", "unknown number": "\x78\x01", "another type": "\x10\x01", "cut": "\x12\x05x", "rubbish": "\xff\xff\xff",
@@ -132,9 +130,9 @@ func TestStrangeReplies(t *testing.T) {
 	}
 }
 
-// TestCodecTakesWhatThePlainOneTakes: other messages, other writers and
-// readers, and none that is no message.
-func TestCodecTakesWhatThePlainOneTakes(t *testing.T) {
+// This includes messages without generated code, writers and readers other than bytes.Buffer,
+// and the error for a value that is not a message.
+func TestCodecIsCompatibleWithTheStandardCodec(t *testing.T) {
 	t.Parallel()
 	c := newCodec()
 	for _, m := range append(fullReplies(), &warifuv1.LookupRequest{Consumer: "billing"}, benchRequest()) {
@@ -145,16 +143,16 @@ func TestCodecTakesWhatThePlainOneTakes(t *testing.T) {
 		for _, src := range []io.Reader{strings.NewReader(buffer.String()), &written} {
 			again := m.ProtoReflect().New().Interface()
 			if err := connectproto.NewBinaryCodec().UnmarshalRead(t.Context(), src, again); err != nil || !proto.Equal(again, m) {
-				t.Errorf("%v became %v: %v", m, again, err)
+				t.Errorf("the standard codec decoded %v as %v, %v; want an equal message", m, again, err)
 			}
 		}
 		again := m.ProtoReflect().New().Interface()
 		if err := c.UnmarshalRead(t.Context(), strings.NewReader(buffer.String()), again); err != nil || !proto.Equal(again, m) {
-			t.Errorf("%v became %v: %v", m, again, err)
+			t.Errorf("the client's codec decoded %v as %v, %v; want an equal message", m, again, err)
 		}
 	}
 	if err := c.MarshalWrite(t.Context(), &bytes.Buffer{}, 1); !errors.Is(err, connectproto.ErrNotProtoMessage) {
-		t.Error(err)
+		t.Errorf("marshaling an int = %v, want ErrNotProtoMessage", err)
 	}
 }
 
@@ -186,9 +184,8 @@ func benchResponse() *warifuv1.BatchClaimResponse {
 	return m
 }
 
-// BenchmarkCodec is one batch of 128, by the client's codec and by the plain one
-// that it stands in for.
-func BenchmarkCodec(b *testing.B) {
+// Compares the client's codec with the standard one on a batch of 128 claims.
+func BenchmarkEncodeAndDecodeBatch(b *testing.B) {
 	request := benchRequest()
 	encoded, err := proto.Marshal(benchResponse())
 	if err != nil {

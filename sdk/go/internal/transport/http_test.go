@@ -24,18 +24,17 @@ func (c countingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// opaque hides of a body what it is.
+// opaque hides a body's concrete type, so that net/http cannot tell that it is in memory.
 type opaque struct{ io.Reader }
 
 func (opaque) Close() error { return nil }
 
-// TestARequestIsOneWrite: head and body of a batch go out together.
-func TestARequestIsOneWrite(t *testing.T) {
+func TestRequestHeaderAndBodyAreSentInOneWrite(t *testing.T) {
 	t.Parallel()
-	sent := strings.Repeat("claim", 6<<10) // 30 KiB, as of 200 claims
+	sent := strings.Repeat("claim", 6<<10) // 30 KiB, the size of a batch of 200 claims
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if got, err := io.ReadAll(r.Body); err != nil || string(got) != sent || r.ContentLength != int64(len(sent)) {
-			t.Errorf("%d bytes came, %d were said to: %v", len(got), r.ContentLength, err)
+			t.Errorf("the server read %d bytes with Content-Length %d, error %v; want the whole body", len(got), r.ContentLength, err)
 		}
 		_, _ = io.WriteString(w, "ok")
 	}))
@@ -54,21 +53,21 @@ func TestARequestIsOneWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.ContentLength = int64(len(sent))
-		answer, err := h.Do(r)
+		response, err := h.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _ = io.Copy(io.Discard, answer.Body)
-		_ = answer.Body.Close()
+		_, _ = io.Copy(io.Discard, response.Body)
+		_ = response.Body.Close()
 		if got := writes.Load(); got != n {
-			t.Fatalf("%d writes for %d requests", got, n)
+			t.Fatalf("%d writes for %d requests, want one each", got, n)
 		}
 	}
 }
 
-// TestWholeRequests: what cannot be read whole is not sent, and a request can be
-// sent again on another connection.
-func TestWholeRequests(t *testing.T) {
+// The transport buffers a body first. It does not send one that it cannot read in full, and it
+// sets GetBody on its copy of the request, so that net/http can resend it on another connection.
+func TestOnlyCompleteBodiesAreSentAndCanBeResent(t *testing.T) {
 	t.Parallel()
 	var seen []*http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -90,13 +89,13 @@ func TestWholeRequests(t *testing.T) {
 		}
 		r.ContentLength = 6
 		before := *r
-		answer, err := transport.RoundTrip(r)
+		response, err := transport.RoundTrip(r)
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
-		if answer != nil {
-			_ = answer.Body.Close()
-			seen = append(seen, answer.Request)
+		if response != nil {
+			_ = response.Body.Close()
+			seen = append(seen, response.Request)
 		}
 		if r.Body != before.Body || r.GetBody != nil {
 			t.Errorf("%s: the caller's request was changed", name)
@@ -108,7 +107,7 @@ func TestWholeRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(body); err != nil || string(got) != "abcdef" {
-			t.Errorf("sent again it is %q, %v", got, err)
+			t.Errorf("GetBody yields %q, %v; want abcdef", got, err)
 		}
 	}
 }

@@ -22,9 +22,9 @@ func grantFor(id string) *warifuv1.ClaimResponse {
 	}
 }
 
-// mixedReply has all that can be told apart, and what is not there at all.
+// mixedReply returns a batch reply with each shape of claim response, including an empty one.
 func mixedReply() *warifuv1.BatchClaimResponse {
-	answers := []*warifuv1.ClaimResponse{
+	responses := []*warifuv1.ClaimResponse{
 		grantFor("1"),
 		{},
 		{Decision: warifuv1.Decision_DECISION_DUPLICATE, Consumer: "inventory", EventId: "2", Accepted: proto.Bool(true), Result: &warifuv1.StoredResult{
@@ -35,25 +35,25 @@ func mixedReply() *warifuv1.BatchClaimResponse {
 		grantFor("3"),
 	}
 	m := &warifuv1.BatchClaimResponse{}
-	for _, a := range answers {
+	for _, a := range responses {
 		m.Results = append(m.Results, &warifuv1.BatchClaimResult{Result: &warifuv1.BatchClaimResult_Claim{Claim: a}})
 	}
 	return m
 }
 
-func roomsFor(m *warifuv1.BatchClaimResponse) (rooms []*ClaimBuffer) {
+func claimBuffersFor(m *warifuv1.BatchClaimResponse) (buffers []*ClaimBuffer) {
 	for range m.GetResults() {
-		rooms = append(rooms, &ClaimBuffer{})
+		buffers = append(buffers, &ClaimBuffer{})
 	}
-	return rooms
+	return buffers
 }
 
-func withClaimRooms(ctx context.Context, rooms []*ClaimBuffer) context.Context {
-	return WithReplyBuffers(ctx, rooms, func(b *ClaimBuffer) ReplyBuffer[*warifuv1.BatchClaimResult] { return b })
+func withClaimBuffers(ctx context.Context, buffers []*ClaimBuffer) context.Context {
+	return WithReplyBuffers(ctx, buffers, func(b *ClaimBuffer) ReplyBuffer[*warifuv1.BatchClaimResult] { return b })
 }
 
-func withCompleteRooms(ctx context.Context, rooms []*CompleteBuffer) context.Context {
-	return WithReplyBuffers(ctx, rooms, func(b *CompleteBuffer) ReplyBuffer[*warifuv1.BatchCompleteResult] { return b })
+func withCompleteBuffers(ctx context.Context, buffers []*CompleteBuffer) context.Context {
+	return WithReplyBuffers(ctx, buffers, func(b *CompleteBuffer) ReplyBuffer[*warifuv1.BatchCompleteResult] { return b })
 }
 
 func encoded(t *testing.T, m proto.Message) []byte {
@@ -65,35 +65,35 @@ func encoded(t *testing.T, m proto.Message) []byte {
 	return data
 }
 
-// TestRoomsSayWhatPlainMessagesSay: an answer in a call's room is read as one that
-// the plain codec has decoded, whatever the room held before.
-func TestRoomsSayWhatPlainMessagesSay(t *testing.T) {
+// Each call of a batch provides a buffer for its response. Every round rotates the responses,
+// so that stale content from the previous round would show.
+func TestClaimsDecodeCorrectlyIntoReusedBuffers(t *testing.T) {
 	t.Parallel()
 	full := mixedReply()
-	rooms := roomsFor(full)
+	buffers := claimBuffersFor(full)
 	for n := range full.GetResults() {
 		m := &warifuv1.BatchClaimResponse{Results: append(full.GetResults()[n:len(full.GetResults()):len(full.GetResults())], full.GetResults()[:n]...)}
 		data := encoded(t, m)
 		var got, want warifuv1.BatchClaimResponse
-		if err := newCodec().UnmarshalRead(withClaimRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withClaimBuffers(t.Context(), buffers), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
 		if err := proto.Unmarshal(data, &want); err != nil {
 			t.Fatal(err)
 		}
-		clear(data) // the transport uses it again
+		clear(data) // the transport reuses its input buffer
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].result {
-				t.Fatalf("turn %d: answer %d is not in its room", n, i)
+			if r != &buffers[i].result {
+				t.Fatalf("round %d: response %d was not decoded into its buffer", n, i)
 			}
-			sameAnswer(t, r.GetClaim(), want.GetResults()[i].GetClaim())
+			wantSameResponse(t, r.GetClaim(), want.GetResults()[i].GetClaim())
 		}
 	}
 }
 
-// sameAnswer compares two messages. An empty grant, lease or result equals a missing one, but a
+// wantSameResponse compares two messages. An empty grant, lease or result equals a missing one, but a
 // zero time does not.
-func sameAnswer(t *testing.T, got, want *warifuv1.ClaimResponse) {
+func wantSameResponse(t *testing.T, got, want *warifuv1.ClaimResponse) {
 	t.Helper()
 	filled := func(m *warifuv1.ClaimResponse) *warifuv1.ClaimResponse {
 		full := &warifuv1.ClaimResponse{Grant: &warifuv1.Grant{LeaseRemaining: &durationpb.Duration{}}, Result: &warifuv1.StoredResult{}}
@@ -101,13 +101,12 @@ func sameAnswer(t *testing.T, got, want *warifuv1.ClaimResponse) {
 		return full
 	}
 	if !proto.Equal(filled(got), filled(want)) {
-		t.Errorf("%v is read as %v", want, got)
+		t.Errorf("want %v, decoded %v", want, got)
 	}
 }
 
-// TestRepliesWithoutRooms: what is not one claim for each call is decoded as if
-// there were no rooms.
-func TestRepliesWithoutRooms(t *testing.T) {
+// Buffers fit only a valid reply with exactly one claim response for each buffer.
+func TestClaimReplyThatDoesNotFitTheBuffersDecodesNormally(t *testing.T) {
 	t.Parallel()
 	whole := encoded(t, mixedReply())
 	failed := mixedReply()
@@ -115,18 +114,18 @@ func TestRepliesWithoutRooms(t *testing.T) {
 	foreign := mixedReply()
 	foreign.Results[0].GetClaim().EventId = "\xff"
 	for name, c := range map[string]struct {
-		data  []byte
-		rooms int
+		data    []byte
+		buffers int
 	}{
-		"an error among them": {encoded(t, failed), 6}, "too few rooms": {whole, 5}, "too many rooms": {whole, 7}, "no rooms": {whole, 0},
+		"an item error": {encoded(t, failed), 6}, "too few buffers": {whole, 5}, "too many buffers": {whole, 7}, "no buffers": {whole, 0},
 		"cut": {whole[:len(whole)-1], 6}, "a field that is not known": {protowire.AppendVarint(protowire.AppendTag(bytes.Clone(whole), 99, protowire.VarintType), 1), 6},
 		"empty": {nil, 6}, "not a message": {[]byte{0x08, 0x01}, 1},
 		"not UTF-8": {bytes.Replace(bytes.Clone(whole), []byte("a-1"), []byte("a\xff1"), 1), 6},
 	} {
 		var got, want warifuv1.BatchClaimResponse
-		rooms := roomsFor(mixedReply())
-		rooms = append(rooms, rooms[0])[:c.rooms]
-		gotErr := newCodec().UnmarshalRead(withClaimRooms(t.Context(), rooms), bytes.NewBuffer(bytes.Clone(c.data)), &got)
+		buffers := claimBuffersFor(mixedReply())
+		buffers = append(buffers, buffers[0])[:c.buffers]
+		gotErr := newCodec().UnmarshalRead(withClaimBuffers(t.Context(), buffers), bytes.NewBuffer(bytes.Clone(c.data)), &got)
 		wantErr := proto.Unmarshal(c.data, &want)
 		if (gotErr == nil) != (wantErr == nil) || gotErr != nil && gotErr.Error() != wantErr.Error() {
 			t.Errorf("%s: %v, want %v", name, gotErr, wantErr)
@@ -136,27 +135,26 @@ func TestRepliesWithoutRooms(t *testing.T) {
 			continue
 		}
 		if len(got.GetResults()) != len(want.GetResults()) {
-			t.Errorf("%s: %d answers of %d", name, len(got.GetResults()), len(want.GetResults()))
+			t.Errorf("%s: %d results, want %d", name, len(got.GetResults()), len(want.GetResults()))
 			continue
 		}
 		for i, r := range got.GetResults() {
 			if !proto.Equal(r.GetError(), want.GetResults()[i].GetError()) {
-				t.Errorf("%s: answer %d is %v", name, i, r)
+				t.Errorf("%s: result %d = %v, want the same item error as from proto.Unmarshal", name, i, r)
 			} else if r.GetError() == nil {
-				sameAnswer(t, r.GetClaim(), want.GetResults()[i].GetClaim())
+				wantSameResponse(t, r.GetClaim(), want.GetResults()[i].GetClaim())
 			}
 		}
 	}
 }
 
-// TestRepliesInRoomsCostNothing: but for the copy of the reply, its slice, and a
-// byte for each answer that says whether the event is accepted.
-func TestRepliesInRoomsCostNothing(t *testing.T) {
+// The only allocations are the copy of the reply, its slice, and each response's Accepted flag.
+func TestDecodingIntoBuffersAllocatesOncePerResponse(t *testing.T) {
 	m := &warifuv1.BatchClaimResponse{}
 	for range 64 {
 		m.Results = append(m.Results, &warifuv1.BatchClaimResult{Result: &warifuv1.BatchClaimResult_Claim{Claim: grantFor("1")}})
 	}
-	data, ctx, codec := encoded(t, m), withClaimRooms(t.Context(), roomsFor(m)), newCodec()
+	data, ctx, codec := encoded(t, m), withClaimBuffers(t.Context(), claimBuffersFor(m)), newCodec()
 	var into warifuv1.BatchClaimResponse
 	buffer := bytes.NewBuffer(data)
 	n := testing.AllocsPerRun(20, func() {
@@ -165,11 +163,11 @@ func TestRepliesInRoomsCostNothing(t *testing.T) {
 		}
 	})
 	if n > 64+8 {
-		t.Errorf("%.0f allocations for 64 answers", n)
+		t.Errorf("%.0f allocations for 64 responses, want at most 72", n)
 	}
 }
 
-// completeReplies are answers to completions, all that can be told apart.
+// completeReplies returns a batch reply with each shape of completion response.
 func completeReplies() *warifuv1.BatchCompleteResponse {
 	m := &warifuv1.BatchCompleteResponse{}
 	for _, a := range []*warifuv1.CompleteResponse{
@@ -185,60 +183,56 @@ func completeReplies() *warifuv1.BatchCompleteResponse {
 	return m
 }
 
-func completeRoomsFor(n int) (rooms []*CompleteBuffer) {
+func newCompleteBuffers(n int) (buffers []*CompleteBuffer) {
 	for range n {
-		rooms = append(rooms, &CompleteBuffer{})
+		buffers = append(buffers, &CompleteBuffer{})
 	}
-	return rooms
+	return buffers
 }
 
-// TestCompletionsAreAnsweredInRooms: and say what plain messages say, whatever the
-// rooms held before.
-func TestCompletionsAreAnsweredInRooms(t *testing.T) {
+func TestCompletionsDecodeCorrectlyIntoReusedBuffers(t *testing.T) {
 	t.Parallel()
 	full := completeReplies().GetResults()
-	rooms := completeRoomsFor(len(full))
+	buffers := newCompleteBuffers(len(full))
 	for n := range full {
 		want := &warifuv1.BatchCompleteResponse{Results: append(full[n:len(full):len(full)], full[:n]...)}
 		data := encoded(t, want)
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(withCompleteRooms(t.Context(), rooms), bytes.NewBuffer(data), &got); err != nil {
+		if err := newCodec().UnmarshalRead(withCompleteBuffers(t.Context(), buffers), bytes.NewBuffer(data), &got); err != nil {
 			t.Fatal(err)
 		}
-		clear(data) // the transport uses it again
+		clear(data) // the transport reuses its input buffer
 		if !proto.Equal(&got, want) {
-			t.Errorf("turn %d: %v, want %v", n, &got, want)
+			t.Errorf("round %d: decoded %v, want %v", n, &got, want)
 		}
 		for i, r := range got.GetResults() {
-			if r != &rooms[i].result {
-				t.Errorf("turn %d: answer %d is not in its room", n, i)
+			if r != &buffers[i].result {
+				t.Errorf("round %d: response %d was not decoded into its buffer", n, i)
 			}
 		}
 	}
 }
 
-// TestCompletionsWithoutRooms: what is not one answer for each call, or not for
-// completions, is decoded as if there were no rooms.
-func TestCompletionsWithoutRooms(t *testing.T) {
+func TestCompleteReplyThatDoesNotFitTheBuffersDecodesNormally(t *testing.T) {
 	t.Parallel()
 	whole := completeReplies()
 	failed := completeReplies()
 	failed.Results[1].Result = &warifuv1.BatchCompleteResult_Error{Error: &warifuv1.ItemError{Code: "code"}}
 	for name, c := range map[string]struct {
 		reply *warifuv1.BatchCompleteResponse
-		rooms context.Context //nolint:containedctx // carries the buffers
+		ctx   context.Context //nolint:containedctx // carries the buffers
 	}{
-		"an error among them": {failed, withCompleteRooms(t.Context(), completeRoomsFor(3))}, "too few rooms": {whole, withCompleteRooms(t.Context(), completeRoomsFor(2))},
-		"too many rooms": {whole, withCompleteRooms(t.Context(), completeRoomsFor(4))}, "rooms of claims": {whole, withClaimRooms(t.Context(), make([]*ClaimBuffer, 3))},
+		"an error among them": {failed, withCompleteBuffers(t.Context(), newCompleteBuffers(3))}, "too few buffers": {whole, withCompleteBuffers(t.Context(), newCompleteBuffers(2))},
+		"too many buffers": {whole, withCompleteBuffers(t.Context(), newCompleteBuffers(4))}, "claim buffers": {whole, withClaimBuffers(t.Context(), make([]*ClaimBuffer, 3))},
 	} {
 		var got warifuv1.BatchCompleteResponse
-		if err := newCodec().UnmarshalRead(c.rooms, bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
-			t.Errorf("%s: %v, %v", name, &got, err)
+		if err := newCodec().UnmarshalRead(c.ctx, bytes.NewBuffer(encoded(t, c.reply)), &got); err != nil || !proto.Equal(&got, c.reply) {
+			t.Errorf("%s: decoded %v, %v; want the original reply", name, &got, err)
 		}
 	}
 	broken := encoded(t, whole)
 	broken = bytes.Replace(broken, []byte("inventory"), []byte("inv\xffntory"), 1)
-	if err := newCodec().UnmarshalRead(withCompleteRooms(t.Context(), completeRoomsFor(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
-		t.Error("a text that is not UTF-8 passed")
+	if err := newCodec().UnmarshalRead(withCompleteBuffers(t.Context(), newCompleteBuffers(3)), bytes.NewBuffer(broken), &warifuv1.BatchCompleteResponse{}); err == nil {
+		t.Error("decoding invalid UTF-8 succeeded, want an error")
 	}
 }
