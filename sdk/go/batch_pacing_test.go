@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
-func TestOnlyAnExplicitSendersLimitHoldsOnASlowNetwork(t *testing.T) {
+// After measuring a long round trip, a client with the default Senders (0) raises its concurrency
+// to 8 requests. An explicit limit never changes.
+func TestSlowNetworkRaisesConcurrencyUnlessSendersIsSet(t *testing.T) {
 	t.Parallel()
 	for senders, want := range map[int]int64{0: 8, 2: 2} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t, WithBatching(Batching{Senders: senders}))
+			c, f := newClientAndFake(t, WithBatching(Batching{Senders: senders}))
 			var inFlight, events atomic.Int64
-			f.before = func(context.Context, string) error {
+			f.beforeRPC = func(context.Context, string) error {
 				inFlight.Add(1)
 				defer inFlight.Add(-1)
 				time.Sleep(50 * time.Millisecond)
@@ -27,7 +29,7 @@ func TestOnlyAnExplicitSendersLimitHoldsOnASlowNetwork(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			for range 20 {
+			for range 20 { // lets the client measure the round trip
 				claim()
 			}
 			var callers sync.WaitGroup

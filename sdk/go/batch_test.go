@@ -17,11 +17,10 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// hold makes the fake keep every BatchClaim until the returned function is
-// called.
-func hold(f *fake) (letGo func()) {
+// blockBatchClaims makes the fake block every BatchClaim until unblock is called.
+func blockBatchClaims(f *fakeServer) (unblock func()) {
 	gate := make(chan struct{})
-	f.before = func(_ context.Context, rpc string) error {
+	f.beforeRPC = func(_ context.Context, rpc string) error {
 		if rpc == "BatchClaim" {
 			<-gate
 		}
@@ -30,47 +29,47 @@ func hold(f *fake) (letGo func()) {
 	return sync.OnceFunc(func() { close(gate) })
 }
 
-func TestConcurrentCallsTravelTogether(t *testing.T) {
+func TestConcurrentClaimsShareBatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 500
-		c, f := setup(t)
-		letGo := hold(f)
-		answers, errs := make([]Claim, callers), make([]error, callers)
+		c, f := newClientAndFake(t)
+		unblock := blockBatchClaims(f)
+		claims, errs := make([]Claim, callers), make([]error, callers)
 		var wg sync.WaitGroup
 		for i := range callers {
-			wg.Go(func() { answers[i], errs[i] = c.Claim(t.Context(), event(strconv.Itoa(i))) })
+			wg.Go(func() { claims[i], errs[i] = c.Claim(t.Context(), event(strconv.Itoa(i))) })
 		}
 		synctest.Wait()
-		letGo()
+		unblock()
 		wg.Wait()
 		fences := map[int64]bool{}
 		for i := range callers {
-			if errs[i] != nil || answers[i].Decision != Granted || answers[i].Grant.EventID != strconv.Itoa(i) {
-				t.Fatalf("caller %d: %+v, %v", i, answers[i], errs[i])
+			if errs[i] != nil || claims[i].Decision != Granted || claims[i].Grant.EventID != strconv.Itoa(i) {
+				t.Fatalf("caller %d: Claim = %+v, %v; want a grant of its own event", i, claims[i], errs[i])
 			}
-			fences[answers[i].Grant.Fence] = true
+			fences[claims[i].Grant.Fence] = true
 		}
 		if len(fences) != callers {
 			t.Errorf("%d different fences, want %d", len(fences), callers)
 		}
-		// Four senders took what was there first; the rest waited together.
-		if got := f.rpcs("BatchClaim"); got > 2*sendersDefault {
+		// Each sender goroutine sent the first calls at once. The rest queued up and were batched.
+		if got := f.rpcCount("BatchClaim"); got > 2*sendersDefault {
 			t.Errorf("%d calls took %d requests, want at most %d", callers, got, 2*sendersDefault)
 		}
 	})
 }
 
-func TestLoneCallIsNotHeldBack(t *testing.T) {
+func TestSingleClaimIsSentWithoutDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
-		began := time.Now()
+		c, _ := newClientAndFake(t)
+		start := time.Now()
 		if _, err := c.Claim(t.Context(), event("e")); err != nil {
 			t.Fatal(err)
 		}
-		if d := time.Since(began); d != 0 {
-			t.Errorf("a lone call took %s of a clock that only waiting moves", d)
+		if d := time.Since(start); d != 0 {
+			t.Errorf("Claim took %s of virtual time, want 0", d)
 		}
 	})
 }
@@ -78,10 +77,10 @@ func TestLoneCallIsNotHeldBack(t *testing.T) {
 func TestShortQueueWaitsBrieflyForAStuckRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		first, stuck := make(chan struct{}), make(chan struct{})
 		var requests atomic.Int64
-		f.before = func(context.Context, string) error {
+		f.beforeRPC = func(context.Context, string) error {
 			switch requests.Add(1) {
 			case 1, 2:
 				<-first
@@ -101,19 +100,20 @@ func TestShortQueueWaitsBrieflyForAStuckRequest(t *testing.T) {
 		time.Sleep(time.Second)
 
 		const holdMax = 20 * time.Millisecond // see Batching
-		began := time.Now()
-		if _, err := c.Claim(t.Context(), event("late")); err != nil || time.Since(began) != holdMax {
-			t.Errorf("waited %v, want %v; error %v", time.Since(began), holdMax, err)
+		start := time.Now()
+		if _, err := c.Claim(t.Context(), event("late")); err != nil || time.Since(start) != holdMax {
+			t.Errorf("waited %v, want %v; error %v", time.Since(start), holdMax, err)
 		}
 		close(stuck)
 		wg.Wait()
 	})
 }
 
-// A sender that ends and a call that comes then must not miss each other.
-func TestNoCallIsLeftBehind(t *testing.T) {
+// A call that arrives just as the only sender goroutine exits must still be sent. Otherwise the
+// test hangs.
+func TestCallThatRacesWithAnExitingSenderIsSent(t *testing.T) {
 	t.Parallel()
-	c, _ := setup(t, WithBatching(Batching{Senders: 1}))
+	c, _ := newClientAndFake(t, WithBatching(Batching{Senders: 1}))
 	var wg sync.WaitGroup
 	for w := range 8 {
 		wg.Go(func() {
@@ -127,11 +127,10 @@ func TestNoCallIsLeftBehind(t *testing.T) {
 	wg.Wait()
 }
 
-// Messages are used again: nothing of one claim may come with the next.
-func TestMessagesAreFilledAnew(t *testing.T) {
+func TestRecycledClaimRequestKeepsNothingOfTheLast(t *testing.T) {
 	t.Parallel()
 	var used, fresh claimItem
-	full := digested("first", "content")
+	full := eventWithDigest("first", "content")
 	full.Time = time.Unix(1, 0)
 	s := newClaimSettings([]ClaimOption{WithLease(time.Hour), WithWait(time.Second)})
 	used.fill(&full, &s, (&Completion{}).message(false))
@@ -140,7 +139,7 @@ func TestMessagesAreFilledAnew(t *testing.T) {
 	used.fill(&plain, &bare, nil)
 	fresh.fill(&plain, &bare, nil)
 	if !proto.Equal(&used.request, &fresh.request) {
-		t.Errorf("%v, want %v", &used.request, &fresh.request)
+		t.Errorf("recycled request = %v, want %v", &used.request, &fresh.request)
 	}
 }
 
@@ -170,11 +169,11 @@ func TestRecycledCompletionKeepsNothingOfTheLast(t *testing.T) {
 	}
 }
 
-func TestItemsAreAnsweredOneByOne(t *testing.T) {
+func TestInvalidItemFailsOnlyItsOwnCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithBatching(Batching{Senders: 1}))
-		f.item = func(id string) *warifuv1.ItemError {
+		c, f := newClientAndFake(t, WithBatching(Batching{Senders: 1}))
+		f.failItem = func(id string) *warifuv1.ItemError {
 			if id != "bad" {
 				return nil
 			}
@@ -182,40 +181,40 @@ func TestItemsAreAnsweredOneByOne(t *testing.T) {
 				Reason: warifuv1.Reason_REASON_INVALID_FIELD, Field: "items[1].event_id", Limit: "1-512 bytes", RequestId: "r", NotApplied: true,
 			}}
 		}
-		letGo := hold(f)
+		unblock := blockBatchClaims(f)
 		ids := []string{"first", "a", "bad", "b"}
 		errs := make([]error, len(ids))
 		var wg sync.WaitGroup
 		for i, id := range ids {
 			wg.Go(func() { _, errs[i] = c.Claim(t.Context(), event(id)) })
-			synctest.Wait() // in this order: the first travels alone
+			synctest.Wait() // the first is sent alone, and the others share a batch
 		}
-		letGo()
+		unblock()
 		wg.Wait()
 		for i, id := range ids {
 			if (errs[i] != nil) != (id == "bad") {
-				t.Errorf("%s: %v", id, errs[i])
+				t.Errorf("%s: Claim = %v, want an error only for the bad item", id, errs[i])
 			}
 		}
 		e, ok := errors.AsType[*Error](errs[2])
 		if !ok || !errors.Is(e, ErrInvalid) || errors.Is(e, ErrOutcomeUnknown) ||
 			e.Field != "items[1].event_id" || e.Limit != "1-512 bytes" || e.RequestID != "r" || e.Op != "claim" {
-			t.Errorf("error of the bad item: %#v", e)
+			t.Errorf("error of the bad item = %#v, want ErrInvalid with the server's field, limit and request ID", e)
 		}
-		if got := f.attempts("bad"); len(got) != 1 {
-			t.Errorf("a refused item was sent %d times", len(got))
+		if got := f.attemptIDs("bad"); len(got) != 1 {
+			t.Errorf("the rejected item was sent %d times, want once", len(got))
 		}
 	})
 }
 
-func TestBatchesAreBounded(t *testing.T) {
+func TestBatchesAreLimitedByItemCountAndSize(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		name    string
-		callers int
-		body    int
-		items   int
-		want    int // the largest batch
+		name      string
+		callers   int
+		bodyBytes int
+		itemsMax  int
+		want      int // the largest batch
 	}{
 		{"by items", 50, 0, 10, 10},
 		{"by bytes", 50, 100 << 10, 500, 10},
@@ -223,9 +222,9 @@ func TestBatchesAreBounded(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithBatching(Batching{Senders: 1, ItemsMax: tt.items}))
-				letGo := hold(f)
-				done := Completion{Body: make([]byte, tt.body)}
+				c, f := newClientAndFake(t, WithBatching(Batching{Senders: 1, ItemsMax: tt.itemsMax}))
+				unblock := blockBatchClaims(f)
+				done := Completion{Body: make([]byte, tt.bodyBytes)}
 				var wg sync.WaitGroup
 				for i := range tt.callers {
 					wg.Go(func() {
@@ -235,21 +234,21 @@ func TestBatchesAreBounded(t *testing.T) {
 					})
 				}
 				synctest.Wait()
-				letGo()
+				unblock()
 				wg.Wait()
 				largest, sum := 0, 0
-				for _, n := range f.mu.batches {
+				for _, n := range f.mu.batchSizes {
 					largest, sum = max(largest, n), sum+n
 				}
 				if largest != tt.want && largest != tt.want-1 || sum != tt.callers {
-					t.Errorf("batches %v: largest %d, want %d; %d in all", f.mu.batches, largest, tt.want, sum)
+					t.Errorf("batch sizes %v: the largest is %d, want %d or one fewer; the total is %d, want one item for each caller", f.mu.batchSizes, largest, tt.want, sum)
 				}
 			})
 		})
 	}
 }
 
-func TestEstimatesAreNeverBelowTheEncodedSize(t *testing.T) {
+func TestSizeEstimatesAreNeverBelowTheEncodedSize(t *testing.T) {
 	t.Parallel()
 	var item claimItem
 	e := Event{
@@ -277,30 +276,32 @@ func TestEstimatesAreNeverBelowTheEncodedSize(t *testing.T) {
 	}
 }
 
-func TestCallerLeavesAtOnce(t *testing.T) {
+// If the claim was already sent, the client releases the grant that arrives later. It keeps the
+// grant if the caller chose the attempt ID, because the caller may claim again with that ID.
+func TestCanceledClaimReturnsWithoutWaitingForTheServer(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name       string
 		sent       bool
-		own        bool
+		callerID   bool
 		notApplied bool
-		state      warifuv1.State // of the event in the end
+		state      warifuv1.State // the event's final state
 	}{
 		{name: "queued", notApplied: true, state: warifuv1.State_STATE_ABSENT},
 		{name: "sent", sent: true, state: warifuv1.State_STATE_RELEASED},
-		{name: "sent with the caller's attempt ID", sent: true, own: true, state: warifuv1.State_STATE_IN_PROGRESS},
+		{name: "sent with the caller's attempt ID", sent: true, callerID: true, state: warifuv1.State_STATE_IN_PROGRESS},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, callerLeaves(tt.sent, tt.own, tt.notApplied, tt.state))
+			synctest.Test(t, testCanceledClaim(tt.sent, tt.callerID, tt.notApplied, tt.state))
 		})
 	}
 }
 
-func callerLeaves(sent, own, notApplied bool, state warifuv1.State) func(*testing.T) {
+func testCanceledClaim(sent, callerID, notApplied bool, state warifuv1.State) func(*testing.T) {
 	return func(t *testing.T) {
-		c, f := setup(t, WithBatching(Batching{Senders: 1}))
-		letGo := hold(f)
+		c, f := newClientAndFake(t, WithBatching(Batching{Senders: 1}))
+		unblock := blockBatchClaims(f)
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		if !sent { // keep the only sender busy
@@ -313,24 +314,24 @@ func callerLeaves(sent, own, notApplied bool, state warifuv1.State) func(*testin
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var opts []ClaimOption
-		if own {
+		if callerID {
 			opts = append(opts, WithAttemptID("7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11"))
 		}
-		left := make(chan error, 1)
+		result := make(chan error, 1)
 		go func() {
 			_, err := c.Claim(ctx, event("e"), opts...)
-			left <- err
+			result <- err
 		}()
 		synctest.Wait()
 		cancel()
-		err := <-left // though the server has not answered
+		err := <-result // the server is still blocked
 		e, ok := errors.AsType[*Error](err)
 		if !ok || !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnavailable) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Claim = %v, want an *Error for context.Canceled that is not ErrUnavailable", err)
 		} else if e.NotApplied != notApplied || errors.Is(err, ErrOutcomeUnknown) == notApplied {
 			t.Errorf("not applied: %v, want %v: %v", e.NotApplied, notApplied, err)
 		}
-		letGo()
+		unblock()
 		wg.Wait()
 		synctest.Wait()
 		if got := f.record("e").stateOf(); got != state {
@@ -339,19 +340,19 @@ func callerLeaves(sent, own, notApplied bool, state warifuv1.State) func(*testin
 	}
 }
 
-func TestQueueIsBounded(t *testing.T) {
+func TestFullQueueReturnsErrOverloaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithBatching(Batching{Senders: 1}), WithRetry(RetryPolicy{Tries: 1}))
-		letGo := hold(f)
-		defer letGo()
+		c, f := newClientAndFake(t, WithBatching(Batching{Senders: 1}), WithRetry(RetryPolicy{Tries: 1}))
+		unblock := blockBatchClaims(f)
+		defer unblock()
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer cancel()
 		wg.Go(func() { _, _ = c.Claim(ctx, event("first")) })
 		synctest.Wait()
-		for range 1 << 16 { // a call stays in the queue after its caller has left
+		for range 1 << 16 { // the queue's capacity; a call stays queued after it times out
 			brief, stop := context.WithTimeout(ctx, time.Nanosecond)
 			_, err := c.Claim(brief, event("queued"))
 			stop()
@@ -361,68 +362,69 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 		_, err := c.Claim(ctx, event("one too many"))
 		if !errors.Is(err, ErrOverloaded) || errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Claim on a full queue = %v, want ErrOverloaded with a known outcome", err)
 		}
 	})
 }
 
-func TestOneItemCannotSpoilTheOthers(t *testing.T) {
+// Invalid UTF-8 or an oversized item would make the whole batch fail, so the client rejects it.
+func TestUnsendableInputIsRejectedBeforeAnyRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		bad := "\xff"
 		big := Completion{Metadata: map[string]string{"k": strings.Repeat("x", 1<<20)}}
 		for i, err := range []error{
-			second(c.Claim(t.Context(), event(bad))),
-			second(c.Claim(t.Context(), Event{Consumer: bad, ID: "e"})),
-			second(c.Claim(t.Context(), event("e"), WithAttemptID(bad))),
-			second(c.Claim(t.Context(), Event{Consumer: "c", ID: "e", Digests: []Digest{{Scheme: bad}}})),
-			second(c.Record(t.Context(), event("e"), Completion{ContentType: bad})),
-			second(c.Record(t.Context(), event("e"), Completion{Metadata: map[string]string{"a": bad}})),
-			second(c.Record(t.Context(), event("e"), big)),
+			errOf(c.Claim(t.Context(), event(bad))),
+			errOf(c.Claim(t.Context(), Event{Consumer: bad, ID: "e"})),
+			errOf(c.Claim(t.Context(), event("e"), WithAttemptID(bad))),
+			errOf(c.Claim(t.Context(), Event{Consumer: "c", ID: "e", Digests: []Digest{{Scheme: bad}}})),
+			errOf(c.Record(t.Context(), event("e"), Completion{ContentType: bad})),
+			errOf(c.Record(t.Context(), event("e"), Completion{Metadata: map[string]string{"a": bad}})),
+			errOf(c.Record(t.Context(), event("e"), big)),
 			c.Complete(t.Context(), Grant{EventID: bad}, Completion{}),
 			c.Complete(t.Context(), Grant{}, Completion{Metadata: map[string]string{bad: ""}}),
-			second(c.Extend(t.Context(), Grant{Consumer: bad}, 0)),
+			errOf(c.Extend(t.Context(), Grant{Consumer: bad}, 0)),
 			c.Release(t.Context(), Grant{AttemptID: bad}),
-			second(c.Lookup(t.Context(), "c", bad)),
+			errOf(c.Lookup(t.Context(), "c", bad)),
 		} {
 			e, ok := errors.AsType[*Error](err)
 			if !ok || !errors.Is(err, ErrInvalid) || !e.NotApplied || e.Limit == "" {
-				t.Errorf("%d: %v", i, err)
+				t.Errorf("call %d = %v, want ErrInvalid, not applied, with the limit named", i, err)
 			}
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.mu.rpcs, "GetPolicy") // asked for beside the calls, at any time
+		delete(f.mu.rpcs, "GetPolicy") // policy fetches run in the background
 		if len(f.mu.rpcs) != 0 {
-			t.Errorf("something was sent: %v", f.mu.rpcs)
+			t.Errorf("RPCs = %v, want none", f.mu.rpcs)
 		}
 	})
 }
 
-func second[T any](_ T, err error) error { return err }
+func errOf[T any](_ T, err error) error { return err }
 
-func TestRepliesThatMissItemsAreRefused(t *testing.T) {
+func TestReplyWithTheWrongItemCountIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.edit = func(m proto.Message) {
+		c, f := newClientAndFake(t)
+		f.editReply = func(m proto.Message) {
 			if r, ok := m.(*warifuv1.BatchClaimResponse); ok {
 				r.Results = append(r.Results, r.GetResults()[0])
 			}
 		}
 		_, err := c.Claim(t.Context(), event("e"))
 		if !errors.Is(err, ErrReply) || !errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Claim = %v, want ErrReply with an unknown outcome", err)
 		}
 	})
 }
 
-func TestTenThousandCallersOnOneEvent(t *testing.T) {
+func TestTenThousandCallersRunOneEventOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 10_000
-		c, _ := setup(t)
+		c, _ := newClientAndFake(t)
 		var (
 			wg sync.WaitGroup
 			mu sync.Mutex
@@ -444,13 +446,13 @@ func TestTenThousandCallersOnOneEvent(t *testing.T) {
 				case errors.Is(err, ErrInProgress):
 					got["in progress"]++
 				default:
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("Do = %+v, %v; want it applied, replayed or ErrInProgress", r, err)
 				}
 			})
 		}
 		wg.Wait()
 		if ran != 1 || got["applied true"] != 1 {
-			t.Errorf("ran %d times: %v", ran, got)
+			t.Errorf("the handler ran %d times with outcomes %v, want one run, applied once", ran, got)
 		}
 	})
 }

@@ -16,26 +16,26 @@ import (
 
 // callerLog records the worker and trace ID of each claim, by event ID.
 type callerLog struct {
-	*fake
+	*fakeServer
 	seen sync.Map
 }
 
 func (l *callerLog) Claim(ctx context.Context, r *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	l.seen.Store(r.GetEventId(), r.GetHistoryWorker()+" "+r.GetHistoryTraceId())
-	return l.fake.Claim(ctx, r)
+	return l.fakeServer.Claim(ctx, r)
 }
 
 func (l *callerLog) BatchClaim(ctx context.Context, batch *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	for _, r := range batch.GetItems() {
 		l.seen.Store(r.GetEventId(), r.GetHistoryWorker()+" "+r.GetHistoryTraceId())
 	}
-	return l.fake.BatchClaim(ctx, batch)
+	return l.fakeServer.BatchClaim(ctx, batch)
 }
 
 func TestEachClaimCarriesItsOwnTrace(t *testing.T) {
 	t.Parallel()
 	var log callerLog
-	c, _ := setupAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { log.fake = f; return &log }, WithWorker("pod-é"))
+	c, _ := newClientAndWrappedFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler { log.fakeServer = f; return &log }, WithWorker("pod-é"))
 	claim := func(n int) {
 		id := trace.TraceID{0: 0xab, 15: byte(n)}
 		ctx := trace.ContextWithSpanContext(t.Context(), trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: trace.SpanID{1}}))
@@ -68,13 +68,13 @@ func TestEachClaimCarriesItsOwnTrace(t *testing.T) {
 	}
 }
 
-func TestWorkerNames(t *testing.T) {
+func TestWorkerNameMustBeUTF8WithoutNULWithin128Bytes(t *testing.T) {
 	t.Parallel()
 	for name, valid := range map[string]bool{
 		"": true, "a\nb": true, strings.Repeat("é", 64): true, strings.Repeat("é", 64) + "x": false, "a\x00": false, "\xff": false,
 	} {
 		if _, err := newConfig("http://127.0.0.1:1", []Option{WithAPIKey("k"), WithWorker(name)}); (err == nil) != valid {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("WithWorker(%q) = %v, want valid = %t", name, err, valid)
 		}
 	}
 }

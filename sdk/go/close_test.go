@@ -13,7 +13,7 @@ import (
 func TestCloseWaitsForHandlersAndTheirCompletions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		running, finish, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 		go func() {
 			_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
@@ -32,16 +32,16 @@ func TestCloseWaitsForHandlersAndTheirCompletions(t *testing.T) {
 			t.Fatalf("Close did not wait: %v", err)
 		default:
 		}
-		// New calls are refused meanwhile, and certainly not applied.
+		// While Close waits, new calls fail with a known outcome.
 		g := Grant{Consumer: "c", EventID: "x"}
 		for name, err := range map[string]error{
-			"claim": second(c.Claim(t.Context(), event("x"))), "record": second(c.Record(t.Context(), event("x"), Completion{})),
-			"do":       second(c.Do(t.Context(), event("x"), mustNotRun(t))),
-			"complete": c.Complete(t.Context(), g, Completion{}), "extend": second(c.Extend(t.Context(), g, 0)),
-			"release": c.Release(t.Context(), g), "lookup": second(c.Lookup(t.Context(), "c", "x")),
+			"claim": errOf(c.Claim(t.Context(), event("x"))), "record": errOf(c.Record(t.Context(), event("x"), Completion{})),
+			"do":       errOf(c.Do(t.Context(), event("x"), mustNotRun(t))),
+			"complete": c.Complete(t.Context(), g, Completion{}), "extend": errOf(c.Extend(t.Context(), g, 0)),
+			"release": c.Release(t.Context(), g), "lookup": errOf(c.Lookup(t.Context(), "c", "x")),
 		} {
 			if !errors.Is(err, ErrClosed) || errors.Is(err, ErrOutcomeUnknown) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s during Close = %v, want ErrClosed with a known outcome", name, err)
 			}
 		}
 		close(finish)
@@ -49,45 +49,45 @@ func TestCloseWaitsForHandlersAndTheirCompletions(t *testing.T) {
 			t.Error(err)
 		}
 		if got := f.record("e").stateOf(); got.String() != "STATE_COMPLETED" {
-			t.Errorf("the event is %s", got)
+			t.Errorf("the event is %s, want STATE_COMPLETED", got)
 		}
 	})
 }
 
-func TestCloseWaitsForSendersOfCallersThatLeft(t *testing.T) {
+func TestCloseWaitsForACanceledClaimAndReleasesItsGrant(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		letGo := hold(f)
+		c, f := newClientAndFake(t)
+		unblock := blockBatchClaims(f)
 		ctx, cancel := context.WithCancel(t.Context())
-		left := make(chan error, 1)
-		go func() { left <- second(c.Claim(ctx, event("e"))) }()
+		result := make(chan error, 1)
+		go func() { result <- errOf(c.Claim(ctx, event("e"))) }()
 		synctest.Wait()
 		cancel()
-		if err := <-left; !errors.Is(err, context.Canceled) {
-			t.Error(err)
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Errorf("Claim = %v, want context.Canceled", err)
 		}
 		closed := make(chan error, 1)
 		go func() { closed <- c.Close() }()
 		synctest.Wait()
 		select {
 		case err := <-closed:
-			t.Errorf("Close left a request behind: %v", err)
+			t.Errorf("Close returned %v while a request was in flight", err)
 		default:
 		}
-		letGo()
+		unblock()
 		if err := <-closed; err != nil {
 			t.Error(err)
 		}
-		if f.rpcs("Release") != 1 {
-			t.Error("the grant nobody waited for was not given back")
+		if f.rpcCount("Release") != 1 {
+			t.Errorf("%d Release calls, want 1 for the canceled claim's grant", f.rpcCount("Release"))
 		}
 	})
 }
 
-func TestCloseTwice(t *testing.T) {
+func TestSecondCloseSucceeds(t *testing.T) {
 	t.Parallel()
-	c, _ := setup(t)
+	c, _ := newClientAndFake(t)
 	if err := errors.Join(c.Close(), c.Close()); err != nil {
 		t.Error(err)
 	}
@@ -98,23 +98,23 @@ func TestCloseKeepsItsDeadlineWhileACallbackBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		called, finish := make(chan struct{}), make(chan struct{})
 		defer close(finish)
-		c, f := newFailingOpen(t, WithReconciled(func(Reconciled) {
+		c, f := newUnclosedFailOpenClient(t, WithReconciled(func(Reconciled) {
 			close(called)
 			<-finish
 		}))
-		f.down()
+		f.startOutage()
 		runUnprotected(t, c, 1, Completion{})
 		open, err := c.Claim(t.Context(), event("open"))
 		if err != nil || open.Decision != Unprotected {
-			t.Fatalf("%v, %v", open.Decision, err)
+			t.Fatalf("Claim = %v, %v; want Unprotected", open.Decision, err)
 		}
-		f.up()
+		f.endOutage()
 		<-called
 		deadline := time.Now().Add(time.Second)
 		clientHooks{}.CloseBy(c, deadline, true)
 		err = c.Close()
 		if _, ok := errors.AsType[*JournaledError](err); !ok || !errors.Is(err, ErrUnavailable) || !time.Now().Equal(deadline) {
-			t.Errorf("%s after the deadline: %v", time.Since(deadline), err)
+			t.Errorf("Close returned %s after the deadline with %v, want a JournaledError and ErrUnavailable at the deadline", time.Since(deadline), err)
 		}
 	})
 }
@@ -129,11 +129,13 @@ func (l *slowLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// The background sender of pending completions is stuck in the logger for a minute. Close must
+// still deliver the second completion.
 func TestSlowBackgroundRoundDoesNotUseUpTheCloseTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log slowLog
-		c, _ := setup(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		c, _ := newClientAndFake(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		stale, _ := c.Claim(t.Context(), event("stale"))
 		pending, _ := c.Claim(t.Context(), event("pending"))
 		stale.Grant.Fence++

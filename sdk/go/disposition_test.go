@@ -16,6 +16,8 @@ import (
 	"time"
 )
 
+// dispositionCase is a row of the vectors that all SDKs share. It maps a decision or an error to
+// the action that a worker takes on the broker's message, and to the range of its delay.
 type dispositionCase struct {
 	Decision   string   `json:"decision"`
 	Outcome    string   `json:"outcome"`
@@ -49,22 +51,20 @@ func dispositionCases(t *testing.T) (claims, results []dispositionCase) {
 	return file.Claims, file.Results
 }
 
-// check holds the action against a case: at the least delay, and just under the
-// most.
+// check compares the action with the case, at both ends of the jitter range.
 func (c *dispositionCase) check(t *testing.T, action func(spread float64) Action) {
 	t.Helper()
 	least, most := action(0), action(1)
 	if least.Kind.String() != c.Action || most.Kind != least.Kind ||
 		least.Delay.Milliseconds() != c.Delay[0] || most.Delay.Milliseconds() != c.Delay[1] {
-		t.Errorf("%+v: %s, %s to %s", c, least.Kind, least.Delay, most.Delay)
+		t.Errorf("case %+v: got %s with a delay of %s to %s", c, least.Kind, least.Delay, most.Delay)
 	}
 	if most.Delay > NackDelayMax || (c.Delay[0] != 0) != (least.Kind == ActionNack || least.Kind == ActionPark) {
-		t.Errorf("%+v: a delay of %s", c, most.Delay)
+		t.Errorf("case %+v: the longest delay is %s, want at most NackDelayMax and a delay only for nack or park", c, most.Delay)
 	}
 }
 
-// The broker column of the contract's table, row by row.
-func TestDispositionOfClaims(t *testing.T) {
+func TestEveryDecisionMapsToTheActionInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	claims, _ := dispositionCases(t)
 	seen := map[string]bool{}
@@ -80,16 +80,15 @@ func TestDispositionOfClaims(t *testing.T) {
 	}
 	for _, name := range decisionNames {
 		if !seen[name] {
-			t.Errorf("no row for %s", name)
+			t.Errorf("the vectors have no case for decision %s", name)
 		}
 	}
 }
 
-// Every sentinel of errors.go has a row.
-func TestDispositionOfErrors(t *testing.T) {
+func TestEveryErrorMapsToTheActionInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	_, results := dispositionCases(t)
-	sentinels := sentinels(t)
+	sentinels := declaredSentinels(t)
 	seen := map[string]bool{}
 	for _, c := range results {
 		seen[c.Error] = true
@@ -111,7 +110,7 @@ func TestDispositionOfErrors(t *testing.T) {
 	}
 	for name := range sentinels {
 		if !seen[name] {
-			t.Errorf("no row for %s", name)
+			t.Errorf("the vectors have no case for error %s", name)
 		}
 	}
 }
@@ -125,8 +124,9 @@ var kindsByVariable = map[string]error{
 	"ErrReply": ErrReply, "ErrInternal": ErrInternal, "ErrClosed": ErrClosed,
 }
 
-// sentinels returns what errors.go declares, by the names of the cases.
-func sentinels(t *testing.T) map[string]error {
+// declaredSentinels returns the errors that errors.go declares, keyed by their names in the
+// vectors (ErrInDoubt is IN_DOUBT).
+func declaredSentinels(t *testing.T) map[string]error {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "errors.go", nil, 0)
 	if err != nil {
@@ -140,7 +140,7 @@ func sentinels(t *testing.T) map[string]error {
 		}
 		name := spec.Names[0].Name
 		if kindsByVariable[name] == nil {
-			t.Errorf("no row for %s", name)
+			t.Errorf("kindsByVariable has no entry for %s", name)
 			return true
 		}
 		var words strings.Builder
@@ -154,66 +154,65 @@ func sentinels(t *testing.T) map[string]error {
 		return true
 	})
 	if len(found) < len(kindsByVariable) {
-		t.Errorf("errors.go declares %d sentinels", len(found))
+		t.Errorf("errors.go declares %d sentinels, want every one in kindsByVariable", len(found))
 	}
 	return found
 }
 
-// What a handler met with another event decides nothing about its own message.
-func TestDispositionIsOfTheEventItself(t *testing.T) {
+// The inner event's mismatch must not dead-letter the outer event's message.
+func TestErrorFromANestedDoOnlyNacksTheOuterMessage(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name  string
 		outer func(error) error
 	}{
-		{"as it is", func(err error) error { return err }},
+		{"unwrapped", func(err error) error { return err }},
 		{"wrapped", func(err error) error { return fmt.Errorf("inner: %w", err) }},
 		{"joined", func(err error) error { return errors.Join(errHandler, err) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, _ := setup(t)
-				if _, err := c.Do(t.Context(), digested("inner", "three"), returns(Completion{}, nil)); err != nil {
+				c, _ := newClientAndFake(t)
+				if _, err := c.Do(t.Context(), eventWithDigest("inner", "three"), handlerReturning(Completion{}, nil)); err != nil {
 					t.Fatal(err)
 				}
 				var inner Action
 				r, err := c.Do(t.Context(), event("outer"), func(ctx context.Context, _ Grant) (Completion, error) {
-					r, err := c.Do(ctx, digested("inner", "four"), mustNotRun(t))
+					r, err := c.Do(ctx, eventWithDigest("inner", "four"), mustNotRun(t))
 					inner = DispositionOf(r, err)
 					return Completion{}, tt.outer(err)
 				})
 				if inner.Kind != ActionDeadLetter || !errors.Is(err, ErrMismatch) {
-					t.Errorf("inner: %v; %v", inner, err)
+					t.Errorf("inner action = %v and outer error = %v, want dead-letter and ErrMismatch", inner, err)
 				}
 				if got := DispositionOf(r, err); got.Kind != ActionNack || got.Delay < NackDelayMin || got.Delay > 2*NackDelayMin {
-					t.Errorf("outer: %v", got)
+					t.Errorf("outer action = %v, want a nack with the shortest delay", got)
 				}
 			})
 		})
 	}
 }
 
-// Through the whole of Do: what calls of its own came to is told apart.
-func TestDispositionOfDo(t *testing.T) {
+func TestResultsOfRealCallsMapToBrokerActions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		if r, err := c.Do(t.Context(), event("e"), returns(Completion{}, Retryable(errHandler))); DispositionOf(r, err).Kind != ActionNack {
-			t.Errorf("retryable: %v, %v", r, err)
+		c, f := newClientAndFake(t)
+		if r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{}, Retryable(errHandler))); DispositionOf(r, err).Kind != ActionNack {
+			t.Errorf("retryable error: Do = %v, %v; want it to map to a nack", r, err)
 		}
-		r, err := c.Do(t.Context(), event("e"), returns(Completion{}, Reject(Completion{})))
+		r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{}, Reject(Completion{})))
 		if got := DispositionOf(r, err); got != (Action{Kind: ActionAck}) {
-			t.Errorf("rejected: %v", got)
+			t.Errorf("rejection: action = %v, want an ack", got)
 		}
-		f.fail(func(context.Context, string) error { return unavailable(t, true) })
+		f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 		r, err = c.Do(t.Context(), Event{Consumer: "billing", ID: "\xff"}, mustNotRun(t))
 		if got := DispositionOf(r, err); got.Kind != ActionDeadLetter {
-			t.Errorf("invalid: %v, %v", got, err)
+			t.Errorf("invalid event: action = %v for %v, want dead-letter", got, err)
 		}
 		claim, err := c.Claim(t.Context(), event("other"))
 		if got := Disposition(claim, err); got.Kind != ActionNack {
-			t.Errorf("unavailable: %v, %v", got, err)
+			t.Errorf("outage: action = %v for %v, want a nack", got, err)
 		}
 	})
 }

@@ -13,47 +13,47 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func internal(t *testing.T) error {
+func internalError(t *testing.T) error {
 	t.Helper()
 	return rpcError(t, connect.CodeInternal, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_INTERNAL})
 }
 
-// After the effect only an answer ends the completion: not a bug of the server,
-// and not what something between makes up.
-func TestCompletionWithoutAnAnswerIsSentAgain(t *testing.T) {
+// The handler has already had its effect. So Do resends the completion after an internal error
+// or a proxy's error, until the server decides or the lease expires.
+func TestFailedCompletionIsResentWhileTheLeaseLasts(t *testing.T) {
 	t.Parallel()
 	for name, broken := range map[string]error{
-		"internal":                internal(t),
-		"unknown, of a proxy":     connect.NewError(connect.CodeUnknown, "from a proxy"),
-		"not found, of a proxy":   connect.NewError(connect.CodeNotFound, "from a proxy"),
-		"data loss, of a proxy":   connect.NewError(connect.CodeDataLoss, "from a proxy"),
-		"unavailable, of a proxy": connect.NewError(connect.CodeUnavailable, "from a proxy"),
+		"internal":                 internalError(t),
+		"unknown from a proxy":     connect.NewError(connect.CodeUnknown, "from a proxy"),
+		"not found from a proxy":   connect.NewError(connect.CodeNotFound, "from a proxy"),
+		"data loss from a proxy":   connect.NewError(connect.CodeDataLoss, "from a proxy"),
+		"unavailable from a proxy": connect.NewError(connect.CodeUnavailable, "from a proxy"),
 	} {
 		for down, want := range map[time.Duration]error{0: nil, fakeLease / 2: nil, 2 * fakeLease: ErrOutcomeUnknown} {
 			t.Run(name+" for "+down.String(), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					c, f := setup(t)
-					var began time.Time
-					first := failing(broken)
+					c, f := newClientAndFake(t)
+					var start time.Time
+					first := errorSequence(broken)
 					r, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
-						began = time.Now()
-						f.fail(func(context.Context, string) error {
-							if time.Since(began) < down {
+						start = time.Now()
+						f.setBeforeRPC(func(context.Context, string) error {
+							if time.Since(start) < down {
 								return broken
 							}
-							return first() // at least once
+							return first() // the first send always fails
 						})
 						return Completion{}, nil
 					})
 					if !r.Applied || r.Accepted != (want == nil) || !errors.Is(err, want) {
-						t.Errorf("%+v, %v", r, err)
+						t.Errorf("Do = %+v, %v; want it applied, with error %v, and accepted only without one", r, err, want)
 					}
-					if d := time.Since(began); d > fakeLease {
+					if d := time.Since(start); d > fakeLease {
 						t.Errorf("tried for %s, beyond the lease", d)
 					}
-					// Rounds at least half a pause apart, and what the budget allows.
-					if got, most := f.rpcs("BatchComplete"), int(fakeLease/(completeBackoff/2))+budgetTokens+1; got > most {
+					// The bound is one round per half backoff, plus the retries that the retry budget allows.
+					if got, most := f.rpcCount("BatchComplete"), int(fakeLease/(completeBackoff/2))+budgetTokens+1; got > most {
 						t.Errorf("%d sends, want at most %d", got, most)
 					}
 				})
@@ -65,47 +65,47 @@ func TestCompletionWithoutAnAnswerIsSentAgain(t *testing.T) {
 func TestHungCompletionEndsWithTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithTimeout(2*fakeLease))
+		c, f := newClientAndFake(t, WithTimeout(2*fakeLease))
 		var leaseUntil time.Time
 		_, err := c.Do(t.Context(), event("e"), func(_ context.Context, g Grant) (Completion, error) {
 			leaseUntil = g.LeaseUntil
-			f.fail(func(ctx context.Context, _ string) error {
+			f.setBeforeRPC(func(ctx context.Context, _ string) error {
 				<-ctx.Done()
 				return ctx.Err()
 			})
 			return Completion{}, nil
 		})
 		if late := time.Since(leaseUntil); late != 0 || !errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("Do returned %s after the lease expired: %v", late, err)
+			t.Errorf("Do returned %s after the lease expired with %v, want ErrOutcomeUnknown at the expiry", late, err)
 		}
 	})
 }
 
-// One send that may have been stored makes the completion unknown, whatever is
-// said of those that follow, until one is answered.
-func TestOneUnknownRoundMakesTheCompletionUnknown(t *testing.T) {
+// The first send may have been stored. Later sends that were certainly not applied do not change
+// that. Only a decision of the server does.
+func TestCompletionOutcomeStaysUnknownUntilTheServerDecides(t *testing.T) {
 	t.Parallel()
 	refusal := rpcError(t, connect.CodePermissionDenied, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_PERMISSION_DENIED, NotApplied: true})
 	for _, tt := range []struct {
 		name    string
-		later   error // nil: the event is somebody else's by then
+		later   error // the error of later sends; with nil, the server finds the grant stale
 		kind    error
 		unknown bool
 	}{
-		{"then out of reach", unavailable(t, true), ErrUnavailable, true},
-		{"then refused", refusal, ErrPermissionDenied, true},
-		{"then answered", nil, ErrStale, false},
+		{"then unavailable", storeUnavailableError(t, true), ErrUnavailable, true},
+		{"then denied", refusal, ErrPermissionDenied, true},
+		{"then stale", nil, ErrStale, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1})) // each round is one send
-				first := failing(internal(t))
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1})) // each round is one send
+				first := errorSequence(internalError(t))
 				r, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
 					f.mu.Lock()
 					f.mu.records["e"].attempt = "somebody else"
 					f.mu.Unlock()
-					f.fail(func(context.Context, string) error {
+					f.setBeforeRPC(func(context.Context, string) error {
 						if err := first(); err != nil {
 							return err
 						}
@@ -114,32 +114,30 @@ func TestOneUnknownRoundMakesTheCompletionUnknown(t *testing.T) {
 					return Completion{}, nil
 				})
 				if !r.Applied || r.Accepted || !errors.Is(err, tt.kind) || errors.Is(err, ErrOutcomeUnknown) != tt.unknown {
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("Do = %+v, %v; want it applied but not accepted, with %v and outcome unknown = %t", r, err, tt.kind, tt.unknown)
 				}
 			})
 		})
 	}
 }
 
-// A reply that cannot be believed is no answer either.
-func TestCompletionWithAStrangeReplyIsSentAgain(t *testing.T) {
+func TestCompletionIsResentAfterAReplyForAnotherEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		strange := failing(errors.New("once"))
-		f.edit = func(m proto.Message) {
-			if r, ok := m.(*warifuv1.BatchCompleteResponse); ok && strange() != nil {
+		c, f := newClientAndFake(t)
+		firstReply := errorSequence(errors.New("once"))
+		f.editReply = func(m proto.Message) {
+			if r, ok := m.(*warifuv1.BatchCompleteResponse); ok && firstReply() != nil {
 				r.GetResults()[0].GetComplete().EventId = "another"
 			}
 		}
-		r, err := c.Do(t.Context(), event("e"), returns(Completion{}, nil))
-		if err != nil || !r.Accepted || f.rpcs("BatchComplete") != 2 {
-			t.Errorf("%+v after %d sends, %v", r, f.rpcs("BatchComplete"), err)
+		r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{}, nil))
+		if err != nil || !r.Accepted || f.rpcCount("BatchComplete") != 2 {
+			t.Errorf("Do = %+v after %d sends, %v; want it accepted after 2", r, f.rpcCount("BatchComplete"), err)
 		}
 	})
 }
 
-// Refusals are answers: they are not sent again.
 func TestRefusedCompletionIsSentOnce(t *testing.T) {
 	t.Parallel()
 	for reason, want := range map[warifuv1.Reason]error{
@@ -150,33 +148,33 @@ func TestRefusedCompletionIsSentOnce(t *testing.T) {
 		t.Run(reason.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
+				c, f := newClientAndFake(t)
 				refusal := rpcError(t, connect.CodeInternal, &warifuv1.ErrorInfo{Reason: reason, NotApplied: true})
 				_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
-					f.fail(func(context.Context, string) error { return refusal })
+					f.setBeforeRPC(func(context.Context, string) error { return refusal })
 					return Completion{}, nil
 				})
-				if !errors.Is(err, want) || f.rpcs("BatchComplete") != 1 {
-					t.Errorf("%d sends: %v", f.rpcs("BatchComplete"), err)
+				if !errors.Is(err, want) || f.rpcCount("BatchComplete") != 1 {
+					t.Errorf("%d sends, error %v; want 1 send and %v", f.rpcCount("BatchComplete"), err, want)
 				}
 			})
 		})
 	}
 }
 
-// All other calls take INTERNAL for an answer: nothing is lost when they do.
-func TestOtherCallsAreNotSentAgainAfterInternal(t *testing.T) {
+// Unlike a completion, these calls lose no result when they fail.
+func TestClaimExtendAndReleaseAreNotRetriedAfterAnInternalError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		broken := internal(t)
-		f.fail(func(context.Context, string) error { return broken })
+		c, f := newClientAndFake(t)
+		broken := internalError(t)
+		f.setBeforeRPC(func(context.Context, string) error { return broken })
 		for name, err := range map[string]error{
-			"BatchClaim": second(c.Claim(t.Context(), event("e"))), "Extend": second(c.Extend(t.Context(), Grant{Consumer: "c", EventID: "e"}, 0)),
+			"BatchClaim": errOf(c.Claim(t.Context(), event("e"))), "Extend": errOf(c.Extend(t.Context(), Grant{Consumer: "c", EventID: "e"}, 0)),
 			"Release": c.Release(t.Context(), Grant{Consumer: "c", EventID: "e"}),
 		} {
-			if !errors.Is(err, ErrInternal) || f.rpcs(name) != 1 {
-				t.Errorf("%s: %d sends: %v", name, f.rpcs(name), err)
+			if !errors.Is(err, ErrInternal) || f.rpcCount(name) != 1 {
+				t.Errorf("%s: %d sends, error %v; want 1 send and ErrInternal", name, f.rpcCount(name), err)
 			}
 		}
 	})

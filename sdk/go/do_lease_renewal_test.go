@@ -9,85 +9,83 @@ import (
 	"time"
 )
 
-// keeping returns a keeper of a fresh grant of event "e".
-func keeping(t *testing.T, c *Client) *leaseRenewer {
+// claimAndStartRenewer claims event "e" and starts renewing its lease. The renewer's ctx is the
+// context that a handler would get.
+func claimAndStartRenewer(t *testing.T, c *Client) *leaseRenewer {
 	t.Helper()
-	answer, err := c.Claim(t.Context(), event("e"), WithLease(fakeLease))
-	if err != nil || answer.Decision != Granted {
-		t.Fatalf("%+v, %v", answer, err)
+	claim, err := c.Claim(t.Context(), event("e"), WithLease(fakeLease))
+	if err != nil || claim.Decision != Granted {
+		t.Fatalf("Claim = %+v, %v; want Granted", claim, err)
 	}
-	return c.startRenewal(t.Context(), &answer.Grant, &claimSettings{lease: fakeLease})
+	return c.startRenewal(t.Context(), &claim.Grant, &claimSettings{lease: fakeLease})
 }
 
-// endBeat starves the heartbeats for good.
-func (r *leaseRenewer) endBeat() {
+// suppressRenewals stops the renewals permanently, but leaves the expiry timer running.
+func (r *leaseRenewer) suppressRenewals() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stopRenewals()
 }
 
-// renewalsStarted reports whether heartbeats have begun.
 func (r *leaseRenewer) renewalsStarted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.cancelRenewals != nil
 }
 
-// Heartbeats begin when the first is due, with the first; until then a handler
-// costs a timer and nothing that runs.
-func TestHeartbeatsBeginWhenTheFirstIsDue(t *testing.T) {
+// Until then, a handler costs only a timer, and no goroutine.
+func TestRenewalsStartAfterAThirdOfTheLease(t *testing.T) {
 	t.Parallel()
 	const third, jitter = fakeLease / renewDivisor, time.Duration(float64(fakeLease/renewDivisor) * renewJitter)
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		k := keeping(t, c)
+		c, f := newClientAndFake(t)
+		renewer := claimAndStartRenewer(t, c)
 		time.Sleep(third - jitter - time.Nanosecond)
 		synctest.Wait()
-		if k.renewalsStarted() || f.rpcs("Extend") != 0 {
-			t.Error("heartbeats began early")
+		if renewer.renewalsStarted() || f.rpcCount("Extend") != 0 {
+			t.Error("renewals started before a third of the lease, less the jitter")
 		}
 		time.Sleep(2 * (jitter + time.Nanosecond))
 		synctest.Wait()
-		if !k.renewalsStarted() || f.rpcs("Extend") != 1 {
-			t.Errorf("%d extensions after more than a third of the lease", f.rpcs("Extend"))
+		if !renewer.renewalsStarted() || f.rpcCount("Extend") != 1 {
+			t.Errorf("%d renewals after more than a third of the lease, want 1", f.rpcCount("Extend"))
 		}
-		if until := k.stop(); time.Until(until) < fakeLease-2*jitter-2*time.Nanosecond {
-			t.Errorf("the lease is known to end in %s", time.Until(until))
+		if until := renewer.stop(); time.Until(until) < fakeLease-2*jitter-2*time.Nanosecond {
+			t.Errorf("the lease ends in %s, want nearly a full lease after the renewal", time.Until(until))
 		}
-		if k.ctx.Err() == nil || k.lost() != nil {
-			t.Errorf("after its stop: %v, %v", k.ctx.Err(), k.lost())
+		if renewer.ctx.Err() == nil || renewer.lost() != nil {
+			t.Errorf("after stop: context error %v, lease error %v; want a canceled context and no lost lease", renewer.ctx.Err(), renewer.lost())
 		}
 	})
 }
 
-// Whoever has stopped a keeper hears no more of it, however far it had come.
-func TestStoppedKeeperIsSilent(t *testing.T) {
+func TestStoppedRenewerSendsNothingAndReportsNoNewLoss(t *testing.T) {
 	t.Parallel()
-	for name, stop := range map[string]func(*testing.T, *fake, *leaseRenewer){
-		"before the first heartbeat": func(_ *testing.T, _ *fake, k *leaseRenewer) { k.stop() },
-		"as the timer goes off": func(_ *testing.T, _ *fake, k *leaseRenewer) {
+	for name, stop := range map[string]func(*testing.T, *fakeServer, *leaseRenewer){
+		"before the first renewal": func(_ *testing.T, _ *fakeServer, k *leaseRenewer) { k.stop() },
+		"as the timer goes off": func(_ *testing.T, _ *fakeServer, k *leaseRenewer) {
 			k.stop()
-			k.onTimer() // it was on its way
+			k.onTimer() // the timer had already fired
 		},
-		"between heartbeats": func(_ *testing.T, _ *fake, k *leaseRenewer) {
+		"between renewals": func(_ *testing.T, _ *fakeServer, k *leaseRenewer) {
 			time.Sleep(fakeLease)
 			k.stop()
 		},
-		"with a heartbeat that is never answered": func(t *testing.T, f *fake, k *leaseRenewer) {
+		"while a renewal hangs": func(t *testing.T, f *fakeServer, k *leaseRenewer) {
 			t.Helper()
-			f.fail(func(ctx context.Context, _ string) error {
+			f.setBeforeRPC(func(ctx context.Context, _ string) error {
 				<-ctx.Done()
 				return ctx.Err()
 			})
 			time.Sleep(fakeLease / 2)
-			began := time.Now()
+			start := time.Now()
 			k.stop()
-			if took := time.Since(began); took != 0 {
-				t.Errorf("the stop took %s", took)
+			if took := time.Since(start); took != 0 {
+				t.Errorf("stop took %s, want no wait", took)
 			}
 		},
-		"after the lease was lost": func(_ *testing.T, _ *fake, k *leaseRenewer) {
-			k.endBeat()
+		"after the lease was lost": func(_ *testing.T, _ *fakeServer, k *leaseRenewer) {
+			k.suppressRenewals()
 			time.Sleep(fakeLease)
 			k.stop()
 		},
@@ -95,108 +93,105 @@ func TestStoppedKeeperIsSilent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				k := keeping(t, c)
-				stop(t, f, k)
-				if k.mu.timer.Stop() {
-					t.Error("the timer goes on")
+				c, f := newClientAndFake(t)
+				renewer := claimAndStartRenewer(t, c)
+				stop(t, f, renewer)
+				if renewer.mu.timer.Stop() {
+					t.Error("the timer is still running after stop")
 				}
-				lost, sent := k.lost(), f.rpcs("Extend")
+				lost, sent := renewer.lost(), f.rpcCount("Extend")
 				time.Sleep(3 * fakeLease)
-				if !errors.Is(k.lost(), lost) || f.rpcs("Extend") != sent {
-					t.Errorf("after the stop: lost %v, then %v, %d extensions", lost, k.lost(), f.rpcs("Extend")-sent)
+				if !errors.Is(renewer.lost(), lost) || f.rpcCount("Extend") != sent {
+					t.Errorf("after stop, the lease error went from %v to %v with %d more renewals; want no change", lost, renewer.lost(), f.rpcCount("Extend")-sent)
 				}
-				if k.stop(); context.Cause(k.ctx) == nil {
-					t.Error("the handler's context goes on")
+				if renewer.stop(); context.Cause(renewer.ctx) == nil {
+					t.Error("the handler's context is still live after stop")
 				}
 			})
 		})
 	}
 }
 
-// A stop waits for the heartbeat under way: nobody's goroutine outlives Close, and
-// no extension overtakes the completion.
-func TestStopWaitsForTheHeartbeatUnderWay(t *testing.T) {
+// Otherwise a goroutine could outlive Close, or a renewal could overtake the completion.
+func TestStopWaitsForARenewalInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
-		k := keeping(t, c)
-		k.renewing.Add(1) // a heartbeat that takes its time
+		c, _ := newClientAndFake(t)
+		renewer := claimAndStartRenewer(t, c)
+		renewer.renewing.Add(1) // simulates a slow renewal
 		stopped := make(chan struct{})
 		go func() {
-			k.stop()
+			renewer.stop()
 			close(stopped)
 		}()
 		synctest.Wait()
 		select {
 		case <-stopped:
-			t.Error("the stop did not wait")
+			t.Error("stop returned while a renewal was in flight")
 		default:
 		}
-		k.renewing.Done()
+		renewer.renewing.Done()
 		<-stopped
 	})
 }
 
-// Only heartbeats that are answered put the end of the lease off, and the end is
-// watched while one is under way.
-func TestLeaseIsWatchedBesideHeartbeats(t *testing.T) {
+// The context ends one lease after the last successful renewal, less a safety margin.
+func TestLeaseExpiryIsDetectedWhileARenewalHangs(t *testing.T) {
 	t.Parallel()
-	for answered := range 3 {
+	for succeeded := range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t, WithTimeout(time.Minute))
-			k := keeping(t, c)
+			c, f := newClientAndFake(t, WithTimeout(time.Minute))
+			renewer := claimAndStartRenewer(t, c)
 			last := time.Now()
-			f.fail(func(ctx context.Context, _ string) error {
-				if f.rpcs("Extend") <= answered {
+			f.setBeforeRPC(func(ctx context.Context, _ string) error {
+				if f.rpcCount("Extend") <= succeeded {
 					last = time.Now()
 					return nil
 				}
 				<-ctx.Done()
 				return ctx.Err()
 			})
-			<-k.ctx.Done()
-			if d := time.Since(last); d != fakeLease-k.margin {
-				t.Errorf("%d answered: the context ended %s after the last, want %s", answered, d, fakeLease-k.margin)
+			<-renewer.ctx.Done()
+			if d := time.Since(last); d != fakeLease-renewer.margin {
+				t.Errorf("after %d successful renewals, the context ended %s after the last, want %s", succeeded, d, fakeLease-renewer.margin)
 			}
-			if !errors.Is(k.lost(), ErrLeaseLost) {
-				t.Errorf("lost: %v", k.lost())
+			if !errors.Is(renewer.lost(), ErrLeaseLost) {
+				t.Errorf("lease error = %v, want ErrLeaseLost", renewer.lost())
 			}
-			k.stop()
+			renewer.stop()
 		})
 	}
 }
 
-// A lease that is over before a heartbeat could be sent is watched all the same.
-func TestShortRestOfALeaseIsWatched(t *testing.T) {
+func TestLeaseTooShortToRenewStillEndsTheContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		began := time.Now()
-		k := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "e", LeaseUntil: began.Add(renewIntervalMin)}, &claimSettings{})
-		<-k.ctx.Done()
-		if d := time.Since(began); d != renewIntervalMin-k.margin || !errors.Is(k.lost(), ErrLeaseLost) || f.rpcs("Extend") != 0 {
-			t.Errorf("ended after %s of %s: %v; %d extensions", d, renewIntervalMin, k.lost(), f.rpcs("Extend"))
+		c, f := newClientAndFake(t)
+		start := time.Now()
+		renewer := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "e", LeaseUntil: start.Add(renewIntervalMin)}, &claimSettings{})
+		<-renewer.ctx.Done()
+		if d := time.Since(start); d != renewIntervalMin-renewer.margin || !errors.Is(renewer.lost(), ErrLeaseLost) || f.rpcCount("Extend") != 0 {
+			t.Errorf("the context ended after %s of %s with %v and %d renewals; want ErrLeaseLost one margin early, and no renewal", d, renewIntervalMin, renewer.lost(), f.rpcCount("Extend"))
 		}
-		k.stop()
+		renewer.stop()
 	})
 }
 
-func TestRecycledKeeperRenewsTheNextLease(t *testing.T) {
+func TestRecycledRenewerRenewsTheNextLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		// Under the race detector a sync.Pool drops some of what it is given.
 		for round := range 8 {
 			var quick context.Context
 			_, err := c.Do(t.Context(), event(fmt.Sprint("quick", round)), func(ctx context.Context, _ Grant) (Completion, error) {
-				quick = ctx //nolint:fatcontext // checked after its keeper is reused
+				quick = ctx //nolint:fatcontext // checked after its renewer is reused
 				return Completion{}, nil
 			}, WithLease(fakeLease))
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := f.rpcs("Extend")
+			before := f.rpcCount("Extend")
 			_, err = c.Do(t.Context(), event(fmt.Sprint("slow", round)), func(ctx context.Context, _ Grant) (Completion, error) {
 				time.Sleep(2 * fakeLease)
 				if quick.Err() == nil {
@@ -204,15 +199,15 @@ func TestRecycledKeeperRenewsTheNextLease(t *testing.T) {
 				}
 				return Completion{}, context.Cause(ctx)
 			}, WithLease(fakeLease))
-			if err != nil || f.rpcs("Extend") == before {
-				t.Fatalf("round %d: %v after %d extensions", round, err, f.rpcs("Extend")-before)
+			if err != nil || f.rpcCount("Extend") == before {
+				t.Fatalf("round %d: Do = %v after %d renewals, want success with at least one", round, err, f.rpcCount("Extend")-before)
 			}
 		}
 	})
 }
 
 // The timer's goroutine may still be about to run. It must not find another grant.
-func TestKeeperIsNotRecycledAfterItsTimerFired(t *testing.T) {
+func TestRenewerIsNotRecycledAfterItsTimerFired(t *testing.T) {
 	t.Parallel()
 	for name, fire := range map[string]func(*leaseRenewer){
 		"the timer's function has not started": func(k *leaseRenewer) { k.mu.timer.Stop() },
@@ -221,12 +216,12 @@ func TestKeeperIsNotRecycledAfterItsTimerFired(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, _ := setup(t)
-				k := keeping(t, c)
-				fire(k)
-				k.free()
-				if !k.mu.stopped || c.renewers.Get() != nil {
-					t.Error("the keeper was recycled")
+				c, _ := newClientAndFake(t)
+				renewer := claimAndStartRenewer(t, c)
+				fire(renewer)
+				renewer.free()
+				if !renewer.mu.stopped || c.renewers.Get() != nil {
+					t.Error("the renewer was recycled, want it stopped and kept out of the pool")
 				}
 			})
 		})

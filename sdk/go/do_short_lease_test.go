@@ -15,9 +15,9 @@ import (
 )
 
 // freezeFirst makes the first n requests of the RPC hang, as those do that reach a frozen server.
-func freezeFirst(f *fake, method string, n int64) {
+func freezeFirst(f *fakeServer, method string, n int64) {
 	var sent atomic.Int64
-	f.fail(func(ctx context.Context, rpc string) error {
+	f.setBeforeRPC(func(ctx context.Context, rpc string) error {
 		if rpc == method && sent.Add(1) <= n {
 			<-ctx.Done()
 		}
@@ -40,7 +40,7 @@ func TestShortLeaseSurvivesRenewalsThatHang(t *testing.T) {
 	t.Parallel()
 	for lease, frozen := range map[time.Duration]int64{2 * time.Second: 1, 5 * time.Second: 4, 10 * time.Second: 9} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t)
+			c, f := newClientAndFake(t)
 			freezeFirst(f, "Extend", frozen)
 			workFor(t, c, "e", lease, 3*lease)
 		})
@@ -51,8 +51,8 @@ func TestShortLeaseSurvivesRenewalsThatHang(t *testing.T) {
 func TestShortLeaseSurvivesASlowServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.fail(func(ctx context.Context, rpc string) error {
+		c, f := newClientAndFake(t)
+		f.setBeforeRPC(func(ctx context.Context, rpc string) error {
 			if rpc == "Extend" {
 				return backoff.Sleep(ctx, 3*time.Second)
 			}
@@ -65,7 +65,7 @@ func TestShortLeaseSurvivesASlowServer(t *testing.T) {
 func TestShortLeaseDoesNotQueueBehindLongLeases(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		freezeFirst(f, "Extend", sendersDefault)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -85,15 +85,15 @@ func TestOnlyAShortLeaseHedgesItsRenewal(t *testing.T) {
 	t.Parallel()
 	for left, want := range map[time.Duration]int{20 * time.Second: 1, 10 * time.Second: 10, 0: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithTimeout(4900*time.Millisecond))
+			c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithTimeout(4900*time.Millisecond))
 			claim, err := c.Claim(t.Context(), event("e"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(fakeLease - left)
 			freezeFirst(f, "Extend", 100)
-			if _, err := c.Extend(t.Context(), claim.Grant, 0); err == nil || f.rpcs("Extend") != want {
-				t.Errorf("%s left: got %v after %d requests, want a timeout after %d", left, err, f.rpcs("Extend"), want)
+			if _, err := c.Extend(t.Context(), claim.Grant, 0); err == nil || f.rpcCount("Extend") != want {
+				t.Errorf("%s left: got %v after %d requests, want a timeout after %d", left, err, f.rpcCount("Extend"), want)
 			}
 		})
 	}
@@ -103,30 +103,30 @@ func TestShortLeaseIsRenewedWhileItsCompletionHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const lease = 2 * time.Second
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		freezeFirst(f, "BatchComplete", 1)
 		var wg sync.WaitGroup
 		wg.Go(func() { workFor(t, c, "e", lease, 0) })
 		time.Sleep(2 * lease)
-		if until := f.record("e").until; !until.After(time.Now()) {
+		if until := f.record("e").leaseUntil; !until.After(time.Now()) {
 			t.Errorf("the lease expired %s ago, want it live, so that no duplicate is granted", time.Since(until))
 		}
 		wg.Wait()
-		renewals := f.rpcs("Extend")
+		renewals := f.rpcCount("Extend")
 		time.Sleep(2 * lease)
-		if late := f.rpcs("Extend") - renewals; late != 0 {
+		if late := f.rpcCount("Extend") - renewals; late != 0 {
 			t.Errorf("got %d renewals after Do returned, want none", late)
 		}
 	})
 }
 
-func TestHandlerIsDoneWhileItsShortLeaseIsStillRenewed(t *testing.T) {
+func TestRenewalThatFindsItsOwnCompletionIsNotALostLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		c, f := setup(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		c, f := newClientAndFake(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		var handlerDone <-chan struct{}
-		f.after = func(rpc string) error {
+		f.afterRPC = func(rpc string) error {
 			if rpc == "BatchComplete" {
 				<-handlerDone
 				time.Sleep(4 * time.Second) // a renewal finds the event completed meanwhile
@@ -137,7 +137,7 @@ func TestHandlerIsDoneWhileItsShortLeaseIsStillRenewed(t *testing.T) {
 			handlerDone = ctx.Done()
 			return Completion{}, nil
 		}, WithLease(2*time.Second))
-		if renewals := f.rpcs("Extend"); err != nil || renewals != 1 || log.Len() > 0 {
+		if renewals := f.rpcCount("Extend"); err != nil || renewals != 1 || log.Len() > 0 {
 			t.Errorf("got %v, %d renewals and the log %q, want a completion, 1 renewal and no lost lease", err, renewals, &log)
 		}
 	})

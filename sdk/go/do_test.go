@@ -19,7 +19,7 @@ import (
 
 var errHandler = errors.New("handler failed")
 
-func returns(c Completion, err error) Handler {
+func handlerReturning(c Completion, err error) Handler {
 	return func(context.Context, Grant) (Completion, error) { return c, err }
 }
 
@@ -34,32 +34,32 @@ func mustNotRun(t *testing.T) Handler {
 func TestDoRunsOnceAndReplays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
+		c, _ := newClientAndFake(t)
 		done := Completion{Body: []byte("42"), ContentType: "text/plain", Metadata: map[string]string{"k": "v"}}
 		var got Grant
-		r, err := c.Do(t.Context(), digested("e", "three"), func(_ context.Context, g Grant) (Completion, error) {
+		r, err := c.Do(t.Context(), eventWithDigest("e", "three"), func(_ context.Context, g Grant) (Completion, error) {
 			got = g
 			return done, nil
 		})
 		if err != nil || !r.Applied || r.Replayed || !r.Accepted || string(r.Body) != "42" || r.Outcome != Succeeded {
-			t.Errorf("first: %+v, %v", r, err)
+			t.Errorf("first Do = %+v, %v; want it applied and accepted with body 42", r, err)
 		}
 		if got.Fence != 1 || got.Attempt != 1 || got.Consumer != "billing" || got.EventID != "e" || got.AttemptID == "" {
-			t.Errorf("grant: %+v", got)
+			t.Errorf("grant = %+v, want fence 1 and attempt 1 of billing/e, with an attempt ID", got)
 		}
-		r, err = c.Do(t.Context(), digested("e", "three"), mustNotRun(t))
+		r, err = c.Do(t.Context(), eventWithDigest("e", "three"), mustNotRun(t))
 		if err != nil || r.Applied || !r.Replayed || !r.Accepted || string(r.Body) != "42" ||
 			r.ContentType != "text/plain" || r.Metadata["k"] != "v" || r.CompletedAt.IsZero() {
-			t.Errorf("second: %+v, %v", r, err)
+			t.Errorf("second Do = %+v, %v; want a replay of the whole completion", r, err)
 		}
-		r, err = c.Do(t.Context(), digested("e", "four"), mustNotRun(t))
+		r, err = c.Do(t.Context(), eventWithDigest("e", "four"), mustNotRun(t))
 		if !errors.Is(err, ErrMismatch) || r.Accepted || r.Body != nil {
-			t.Errorf("other content: %+v, %v", r, err)
+			t.Errorf("Do with another digest = %+v, %v; want ErrMismatch and no result", r, err)
 		}
 	})
 }
 
-func TestDoAnswersWithoutRunning(t *testing.T) {
+func TestDoReturnsAnErrorWithoutRunningForOtherDecisions(t *testing.T) {
 	t.Parallel()
 	for decision, want := range map[warifuv1.Decision]error{
 		warifuv1.Decision_DECISION_IN_PROGRESS: ErrInProgress,
@@ -70,8 +70,8 @@ func TestDoAnswersWithoutRunning(t *testing.T) {
 		t.Run(decision.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				f.edit = func(m proto.Message) {
+				c, f := newClientAndFake(t)
+				f.editReply = func(m proto.Message) {
 					if batch, ok := m.(*warifuv1.BatchClaimResponse); ok {
 						r := batch.GetResults()[0].GetClaim()
 						r.Decision, r.Grant = decision, nil
@@ -86,34 +86,34 @@ func TestDoAnswersWithoutRunning(t *testing.T) {
 	}
 }
 
-func TestDoDoesNotRunWhenTheServerCannotBeAsked(t *testing.T) {
+func TestDoFailsClosedWhenTheServerIsUnavailable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.fail(func(context.Context, string) error { return unavailable(t, true) })
+		c, f := newClientAndFake(t)
+		f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 		_, err := c.Do(t.Context(), event("e"), mustNotRun(t))
 		if !errors.Is(err, ErrUnavailable) {
-			t.Error(err)
+			t.Errorf("Do = %v, want ErrUnavailable", err)
 		}
 	})
 }
 
-func TestInProgressTellsWhenToComeBack(t *testing.T) {
+func TestErrInProgressCarriesTheRetryDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
+		c, _ := newClientAndFake(t)
 		if _, err := c.Claim(t.Context(), event("e"), WithLease(7*time.Second)); err != nil {
 			t.Fatal(err)
 		}
 		_, err := c.Do(t.Context(), event("e"), mustNotRun(t))
 		e, ok := errors.AsType[*Error](err)
 		if !ok || !errors.Is(e, ErrInProgress) || e.RetryAfter != 7*time.Second {
-			t.Errorf("error: %v", err)
+			t.Errorf("Do = %v, want ErrInProgress with RetryAfter 7s", err)
 		}
 	})
 }
 
-func TestHandlersErrors(t *testing.T) {
+func TestHandlerErrorDecidesTheEventsState(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name     string
@@ -121,31 +121,31 @@ func TestHandlersErrors(t *testing.T) {
 		state    warifuv1.State
 		accepted bool
 	}{
-		{"plain: the lease is left", errHandler, warifuv1.State_STATE_IN_PROGRESS, false},
-		{"retryable: given back", Retryable(errHandler), warifuv1.State_STATE_RELEASED, false},
-		{"rejected: stored", Reject(Completion{Body: []byte("no")}), warifuv1.State_STATE_COMPLETED, true},
+		{"plain error leaves the lease to expire", errHandler, warifuv1.State_STATE_IN_PROGRESS, false},
+		{"retryable error releases the grant", Retryable(errHandler), warifuv1.State_STATE_RELEASED, false},
+		{"rejection is stored", Reject(Completion{Body: []byte("no")}), warifuv1.State_STATE_COMPLETED, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				r, err := c.Do(t.Context(), event("e"), returns(Completion{Body: []byte("ignored")}, tt.err))
+				c, f := newClientAndFake(t)
+				r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{Body: []byte("ignored")}, tt.err))
 				if got := f.record("e").stateOf(); got != tt.state {
 					t.Errorf("the event is %s, want %s", got, tt.state)
 				}
 				if r.Accepted != tt.accepted || r.Applied != tt.accepted {
-					t.Errorf("%+v", r)
+					t.Errorf("result = %+v, want Accepted and Applied to be %t", r, tt.accepted)
 				}
 				if tt.accepted {
 					checkRejected(t, r, err, false)
 					r, err = c.Do(t.Context(), event("e"), mustNotRun(t))
 					checkRejected(t, r, err, true)
 				} else if !errors.Is(err, errHandler) {
-					t.Errorf("error: %v", err)
+					t.Errorf("Do = %v, want the handler's error", err)
 				}
 				synctest.Wait()
-				if f.rpcs("Extend") != 0 {
-					t.Error("a lease was extended that nobody needs")
+				if f.rpcCount("Extend") != 0 {
+					t.Error("the lease was extended after the handler returned")
 				}
 			})
 		})
@@ -156,70 +156,70 @@ func checkRejected(t *testing.T, r Result, err error, replayed bool) {
 	t.Helper()
 	rejected, ok := errors.AsType[*RejectedError](err)
 	if !ok || !errors.Is(err, ErrRejected) || string(rejected.Stored.Body) != "no" || rejected.Stored.Outcome != Rejected {
-		t.Errorf("error: %v", err)
+		t.Errorf("error = %v, want a RejectedError with the stored body", err)
 	}
 	if r.Replayed != replayed || !r.Accepted || r.Outcome != Rejected {
 		t.Errorf("%+v, want replayed %v", r, replayed)
 	}
 }
 
-func TestRetryableOfNothingIsNothing(t *testing.T) {
+func TestRetryableMarksOnlyNonNilErrors(t *testing.T) {
 	t.Parallel()
 	if err := Retryable(nil); err != nil {
-		t.Error(err)
+		t.Errorf("Retryable(nil) = %v, want nil", err)
 	}
 	if IsRetryable(errHandler) || !IsRetryable(errors.Join(Retryable(errHandler))) {
-		t.Error("the mark is not found")
+		t.Error("want IsRetryable to be false for a plain error and true for a joined retryable one")
 	}
 }
 
-func TestPanicLeavesTheLease(t *testing.T) {
+func TestHandlerPanicPropagatesAndLetsTheLeaseExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		func() {
 			defer func() {
 				if r := recover(); r != "boom" {
-					t.Errorf("recovered %v", r)
+					t.Errorf("recovered %v, want boom", r)
 				}
 			}()
 			_, _ = c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) { panic("boom") })
 		}()
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_IN_PROGRESS {
-			t.Errorf("the event is %s", got)
+			t.Errorf("the event is %s, want it still in progress", got)
 		}
-		time.Sleep(2 * fakeLease) // of the fake clock: nobody extends any more
+		time.Sleep(2 * fakeLease)
 		synctest.Wait()
-		if f.rpcs("Extend") != 0 {
+		if f.rpcCount("Extend") != 0 {
 			t.Error("the lease of a dead handler was extended")
 		}
 	})
 }
 
-func TestHeartbeatsKeepTheLease(t *testing.T) {
+func TestRenewalsKeepTheLeaseOfALongHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		const work = 10 * fakeLease
 		r, err := c.Do(t.Context(), event("e"), func(ctx context.Context, _ Grant) (Completion, error) {
 			if backoff.Sleep(ctx, work) != nil {
 				t.Errorf("the context ended: %v", context.Cause(ctx))
 			}
 			if other, err := c.Claim(ctx, event("e")); err != nil || other.Decision != InProgress {
-				t.Errorf("another attempt: %+v, %v", other, err)
+				t.Errorf("another attempt's claim = %+v, %v; want InProgress", other, err)
 			}
 			return Completion{}, nil
 		}, WithLease(fakeLease))
 		if err != nil || !r.Applied {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("Do = %+v, %v; want it applied", r, err)
 		}
-		// One beat in a third of the lease, give or take a fifth.
+		// The client renews every third of the lease, with 20% jitter.
 		if got, low, high := f.mu.extends, 25, 38; got < low || got > high {
 			t.Errorf("%d extensions in %s of a lease of %s, want %d-%d", got, work, fakeLease, low, high)
 		}
-		sent := f.rpcs("Extend")
+		sent := f.rpcCount("Extend")
 		time.Sleep(10 * fakeLease)
-		if f.rpcs("Extend") != sent {
+		if f.rpcCount("Extend") != sent {
 			t.Error("the lease was extended after the completion")
 		}
 	})
@@ -229,21 +229,21 @@ func TestHandlersContextEndsWithTheLease(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
-		breaks func(*testing.T, *fake)
+		inject func(*testing.T, *fakeServer)
 		after  time.Duration // the context must end no later
-		stale  bool          // somebody else has it
+		stale  bool          // another attempt holds the event
 	}{
-		{"somebody took it", func(_ *testing.T, f *fake) {
+		{"another attempt took over", func(_ *testing.T, f *fakeServer) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.mu.records["e"].fence, f.mu.records["e"].attempt = 99, "somebody else"
 		}, fakeLease / 2, true},
-		{"the server cannot be reached", func(t *testing.T, f *fake) {
+		{"the server cannot be reached", func(t *testing.T, f *fakeServer) {
 			t.Helper()
-			f.fail(func(context.Context, string) error { return unavailable(t, true) })
+			f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 		}, fakeLease, false},
-		{"heartbeats are never answered", func(_ *testing.T, f *fake) {
-			f.fail(func(ctx context.Context, rpc string) error {
+		{"renewals hang", func(_ *testing.T, f *fakeServer) {
+			f.setBeforeRPC(func(ctx context.Context, rpc string) error {
 				if rpc == "Extend" {
 					<-ctx.Done()
 				}
@@ -254,123 +254,121 @@ func TestHandlersContextEndsWithTheLease(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
+				c, f := newClientAndFake(t)
 				r, err := c.Do(t.Context(), event("e"), func(ctx context.Context, _ Grant) (Completion, error) {
-					began := time.Now()
-					tt.breaks(t, f)
+					start := time.Now()
+					tt.inject(t, f)
 					<-ctx.Done()
 					if cause := context.Cause(ctx); !errors.Is(cause, ErrLeaseLost) || errors.Is(cause, ErrStale) != tt.stale {
-						t.Errorf("cause: %v", cause)
+						t.Errorf("context cause = %v, want ErrLeaseLost with stale = %t", cause, tt.stale)
 					}
-					if d := time.Since(began); d >= tt.after {
+					if d := time.Since(start); d >= tt.after {
 						t.Errorf("the context ended after %s, want less than %s", d, tt.after)
 					}
-					f.fail(nil)
+					f.setBeforeRPC(nil)
 					return Completion{}, ctx.Err()
 				})
 				if !errors.Is(err, ErrLeaseLost) || !errors.Is(err, context.Canceled) || r.Applied || r.Accepted {
-					t.Errorf("%+v, %v", r, err)
+					t.Errorf("Do = %+v, %v; want ErrLeaseLost and context.Canceled, neither applied nor accepted", r, err)
 				}
 			})
 		})
 	}
 }
 
-// The end of the lease is noticed without the heartbeat goroutine.
-func TestLeaseEndIsNoticedWithoutHeartbeats(t *testing.T) {
+func TestLeaseExpiryIsDetectedWithoutRenewals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
-		began := time.Now()
-		k := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "none", LeaseUntil: began.Add(fakeLease)}, &claimSettings{})
-		k.endBeat() // starved for good
-		<-k.ctx.Done()
-		if d := time.Since(began); d != fakeLease-k.margin || k.margin != time.Second {
-			t.Errorf("noticed after %s, margin %s", d, k.margin)
+		c, _ := newClientAndFake(t)
+		start := time.Now()
+		renewer := c.startRenewal(t.Context(), &Grant{Consumer: "billing", EventID: "none", LeaseUntil: start.Add(fakeLease)}, &claimSettings{})
+		renewer.suppressRenewals()
+		<-renewer.ctx.Done()
+		if d := time.Since(start); d != fakeLease-renewer.margin || renewer.margin != time.Second {
+			t.Errorf("the context ended after %s with a margin of %s, want 1s before the lease expires", d, renewer.margin)
 		}
-		if !errors.Is(k.lost(), ErrLeaseLost) {
-			t.Errorf("lost: %v", k.lost())
+		if !errors.Is(renewer.lost(), ErrLeaseLost) {
+			t.Errorf("lease error = %v, want ErrLeaseLost", renewer.lost())
 		}
-		k.stop()
+		renewer.stop()
 	})
 }
 
-// A handler that overlooks the loss still completes: while nobody else was
-// granted, the owner knows best; otherwise it is told.
-func TestLateCompletion(t *testing.T) {
+// The handler ignores the loss of its lease, and returns after the lease has expired.
+func TestLateCompletionIsAcceptedUnlessTakenOver(t *testing.T) {
 	t.Parallel()
 	for _, taken := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t)
+			c, f := newClientAndFake(t)
 			r, err := c.Do(t.Context(), event("e"), func(ctx context.Context, _ Grant) (Completion, error) {
-				f.fail(func(context.Context, string) error { return unavailable(t, true) })
+				f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 				<-ctx.Done()
 				time.Sleep(fakeLease)
-				f.fail(nil)
+				f.setBeforeRPC(nil)
 				if taken {
 					if other, err := c.Claim(t.Context(), event("e")); err != nil || other.Decision != Granted || other.Grant.Takeover != LeaseLapsed {
-						t.Errorf("takeover: %+v, %v", other, err)
+						t.Errorf("second claim = %+v, %v; want a takeover of the expired lease", other, err)
 					}
 				}
 				return Completion{}, nil
 			})
 			if !r.Applied || r.Accepted == taken || errors.Is(err, ErrStale) != taken {
-				t.Errorf("taken %v: %+v, %v", taken, r, err)
+				t.Errorf("taken over = %v: Do = %+v, %v; want ErrStale after a takeover and acceptance otherwise", taken, r, err)
 			}
 			if e, ok := errors.AsType[*Error](err); taken && (!ok || e.State != StateInProgress || !e.NotApplied) {
-				t.Errorf("error: %#v", e)
+				t.Errorf("error = %#v, want state in progress and not applied", e)
 			}
 		})
 	}
 }
 
-func TestCallersDisconnectCannotLoseACompletion(t *testing.T) {
+func TestCanceledCallerStillRenewsAndCompletes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		r, err := c.Do(ctx, event("e"), func(hctx context.Context, _ Grant) (Completion, error) {
 			cancel()
 			<-hctx.Done()
 			if cause := context.Cause(hctx); errors.Is(cause, ErrLeaseLost) {
-				t.Errorf("cause: %v", cause)
+				t.Errorf("context cause = %v, want the caller's cancellation, not a lost lease", cause)
 			}
-			time.Sleep(2 * fakeLease) // the work goes on, and so do heartbeats
+			time.Sleep(2 * fakeLease) // the handler keeps working, so renewals must continue
 			if other, err := c.Claim(t.Context(), event("e")); err != nil || other.Decision != InProgress {
-				t.Errorf("another attempt meanwhile: %+v, %v", other, err)
+				t.Errorf("another attempt's claim = %+v, %v; want InProgress", other, err)
 			}
 			return Completion{Body: []byte("done")}, nil
 		})
 		if err != nil || !r.Accepted || f.record("e").stateOf() != warifuv1.State_STATE_COMPLETED {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("Do = %+v, %v; want it accepted and the event completed", r, err)
 		}
 	})
 }
 
-func TestDisconnectBeforeTheHandlerGivesTheGrantBack(t *testing.T) {
+func TestCancellationBeforeTheHandlerReleasesTheGrant(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		ctx, cancel := context.WithCancel(t.Context())
-		answer, err := c.Claim(ctx, event("e"))
+		claim, err := c.Claim(ctx, event("e"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		cancel()
-		if _, err := c.runGranted(ctx, &answer.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
-			t.Errorf("error: %v", err)
+		if _, err := c.runGranted(ctx, &claim.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
+			t.Errorf("runGranted = %v, want context.Canceled", err)
 		}
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {
-			t.Errorf("the event is %s", got)
+			t.Errorf("the event is %s, want it released", got)
 		}
 	})
 }
 
-func TestGrantThatComesTooLateIsNotUsed(t *testing.T) {
+func TestGrantThatArrivesAfterItsLeaseIsReleasedUnused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.after = func(rpc string) error {
+		c, f := newClientAndFake(t)
+		f.afterRPC = func(rpc string) error {
 			if rpc == "BatchClaim" {
 				time.Sleep(2 * time.Second)
 			}
@@ -378,10 +376,10 @@ func TestGrantThatComesTooLateIsNotUsed(t *testing.T) {
 		}
 		_, err := c.Do(t.Context(), event("e"), mustNotRun(t), WithLease(time.Second))
 		if !errors.Is(err, ErrLeaseLost) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Do = %v, want ErrLeaseLost", err)
 		}
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {
-			t.Errorf("the event is %s", got)
+			t.Errorf("the event is %s, want it released", got)
 		}
 	})
 }
@@ -393,10 +391,10 @@ func TestCompletionIsTriedUntilTheLeaseIsOver(t *testing.T) {
 		want error
 	}{{fakeLease / 2, nil}, {2 * fakeLease, ErrOutcomeUnknown}} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t)
+			c, f := newClientAndFake(t)
 			r, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
 				back := time.Now().Add(tt.down)
-				f.fail(func(context.Context, string) error {
+				f.setBeforeRPC(func(context.Context, string) error {
 					if time.Now().Before(back) {
 						return connect.NewError(connect.CodeUnavailable, "restarting")
 					}
@@ -405,34 +403,34 @@ func TestCompletionIsTriedUntilTheLeaseIsOver(t *testing.T) {
 				return Completion{}, nil
 			})
 			if !r.Applied || r.Accepted != (tt.want == nil) || !errors.Is(err, tt.want) {
-				t.Errorf("down for %s: %+v, %v", tt.down, r, err)
+				t.Errorf("down for %s: Do = %+v, %v; want it applied, with error %v", tt.down, r, err, tt.want)
 			}
-			if got := f.rpcs("Extend"); got != 0 {
-				t.Errorf("down for %s: %d extensions beside the completion", tt.down, got)
+			if got := f.rpcCount("Extend"); got != 0 {
+				t.Errorf("down for %s: %d renewals while resending the completion, want 0", tt.down, got)
 			}
 		})
 	}
 }
 
-func TestLostReplyOfACompletion(t *testing.T) {
+func TestCompletionIsResentAfterALostReply(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		lose := failing(errors.New("lost"))
-		f.after = func(rpc string) error {
+		c, f := newClientAndFake(t)
+		lose := errorSequence(errors.New("lost"))
+		f.afterRPC = func(rpc string) error {
 			if rpc == "BatchComplete" && lose() != nil {
 				return connect.NewError(connect.CodeUnavailable, "reset by peer")
 			}
 			return nil
 		}
-		r, err := c.Do(t.Context(), event("e"), returns(Completion{Body: []byte("x")}, nil))
-		if err != nil || !r.Accepted || f.rpcs("BatchComplete") != 2 {
-			t.Errorf("%+v, %v", r, err)
+		r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{Body: []byte("x")}, nil))
+		if err != nil || !r.Accepted || f.rpcCount("BatchComplete") != 2 {
+			t.Errorf("Do = %+v, %v; want it accepted after 2 sends", r, err)
 		}
 	})
 }
 
-func TestResultsOverTheLimit(t *testing.T) {
+func TestOversizedResultIsStoredAsAHashOnly(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name    string
@@ -448,45 +446,46 @@ func TestResultsOverTheLimit(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
+				c, f := newClientAndFake(t)
 				body := bytes.Repeat([]byte("x"), tt.bytes)
-				r, err := c.Do(t.Context(), event("e"), returns(Completion{Body: body, ContentType: "text/plain"}, nil))
+				r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{Body: body, ContentType: "text/plain"}, nil))
 				if err != nil || r.Omitted != tt.omitted || len(r.Body) != tt.bytes || !r.Accepted {
-					t.Errorf("%s of %d bytes, %v", r.Omitted, len(r.Body), err)
+					t.Errorf("Do: omitted %s, %d bytes, %v; want %s with the whole body, accepted", r.Omitted, len(r.Body), err, tt.omitted)
 				}
-				if got := f.rpcs("BatchComplete"); got != tt.sends {
+				if got := f.rpcCount("BatchComplete"); got != tt.sends {
 					t.Errorf("sent %d times, want %d", got, tt.sends)
 				}
-				kept := f.record("e").done
-				if sum := sha256.Sum256(body); tt.omitted == TooLarge && (!bytes.Equal(kept.GetResultSha256(), sum[:]) || kept.GetContentType() != "text/plain") {
-					t.Errorf("kept: %v", kept)
+				stored := f.record("e").completion
+				if sum := sha256.Sum256(body); tt.omitted == TooLarge && (!bytes.Equal(stored.GetResultSha256(), sum[:]) || stored.GetContentType() != "text/plain") {
+					t.Errorf("stored completion = %v, want the body's hash and the content type", stored)
 				}
 				r, err = c.Do(t.Context(), event("e"), mustNotRun(t))
 				if err != nil || r.Omitted != tt.omitted || !r.Replayed || (len(r.Body) > 0) != (tt.omitted == NotOmitted) {
-					t.Errorf("replay: %s of %d bytes, %v", r.Omitted, len(r.Body), err)
+					t.Errorf("replay: omitted %s, %d bytes, %v; want %s, with a body only if not omitted", r.Omitted, len(r.Body), err, tt.omitted)
 				}
 			})
 		})
 	}
 }
 
+// The server omits results that do not fit in a batch reply. The client then sends a single Claim.
 func TestBodiesLeftOutOfABatchAreFetched(t *testing.T) {
 	t.Parallel()
 	for _, reachable := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t)
+			c, f := newClientAndFake(t)
 			if _, err := c.Record(t.Context(), event("e"), Completion{Body: []byte("large")}); err != nil {
 				t.Fatal(err)
 			}
-			f.edit = func(m proto.Message) {
+			f.editReply = func(m proto.Message) {
 				if r, ok := m.(*warifuv1.BatchClaimResponse); ok {
 					res := r.GetResults()[0].GetClaim().GetResult()
 					res.Result, res.ResultOmitted = nil, warifuv1.ResultOmitted_RESULT_OMITTED_BATCH_BUDGET
 				}
 			}
-			f.fail(func(_ context.Context, rpc string) error {
+			f.setBeforeRPC(func(_ context.Context, rpc string) error {
 				if rpc == "Claim" && !reachable {
-					return unavailable(t, true)
+					return storeUnavailableError(t, true)
 				}
 				return nil
 			})
@@ -496,39 +495,39 @@ func TestBodiesLeftOutOfABatchAreFetched(t *testing.T) {
 				want, body = BatchBudget, ""
 			}
 			if err != nil || !r.Replayed || r.Omitted != want || string(r.Body) != body {
-				t.Errorf("reachable %v: %+v, %v", reachable, r, err)
+				t.Errorf("reachable %v: Do = %+v, %v; want a replay of %q, omitted %s", reachable, r, err, body, want)
 			}
 		})
 	}
 }
 
-func TestRecord(t *testing.T) {
+func TestRecordClaimsAndCompletesInOneCall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
+		c, _ := newClientAndFake(t)
 		got, err := c.Record(t.Context(), event("e"), Completion{Body: []byte("x")})
 		if err != nil || got.Decision != Granted || !got.Grant.Recorded || !got.Accepted || !got.Grant.LeaseUntil.IsZero() {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("first Record = %+v, %v; want an accepted, recorded grant without a lease", got, err)
 		}
 		got, err = c.Record(t.Context(), event("e"), Completion{Body: []byte("y")})
 		if err != nil || got.Decision != Duplicate || string(got.Stored.Body) != "x" || got.Err() != nil {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("second Record = %+v, %v; want Duplicate with the first body", got, err)
 		}
 		got, err = c.Record(t.Context(), event("no"), Completion{Outcome: Rejected})
 		if err != nil || !got.Grant.Recorded {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("Record of a rejection = %+v, %v; want it recorded", got, err)
 		}
 		got, err = c.Claim(t.Context(), event("no"))
 		if err != nil || got.Decision != Duplicate || !errors.Is(got.Err(), ErrRejected) {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("Claim of the rejected event = %+v, %v; want Duplicate with ErrRejected", got, err)
 		}
 	})
 }
 
-func TestTransitions(t *testing.T) {
+func TestOnlyTheCurrentGrantCanExtendReleaseOrComplete(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := setup(t)
+		c, _ := newClientAndFake(t)
 		ctx := t.Context()
 		got, err := c.Claim(ctx, event("e"), WithLease(time.Minute))
 		if err != nil {
@@ -537,47 +536,47 @@ func TestTransitions(t *testing.T) {
 		g := got.Grant
 		longer, err := c.Extend(ctx, g, time.Hour)
 		if d := time.Until(longer.LeaseUntil); err != nil || d != time.Hour || longer.Fence != g.Fence {
-			t.Errorf("extend: %+v, %v", longer, err)
+			t.Errorf("Extend = %+v, %v; want an hour's lease with the same fence", longer, err)
 		}
 		if shorter, err := c.Extend(ctx, longer, time.Second); err != nil || shorter.LeaseUntil.Before(longer.LeaseUntil) {
-			t.Errorf("a lease became shorter: %+v, %v", shorter, err)
+			t.Errorf("Extend by 1s = %+v, %v; want the lease not to shrink", shorter, err)
 		}
 		if err := c.Release(ctx, g); err != nil {
 			t.Error(err)
 		}
 		if rec, err := c.Lookup(ctx, "billing", "e"); err != nil || rec.State != StateReleased {
-			t.Errorf("lookup: %+v, %v", rec, err)
+			t.Errorf("Lookup after Release = %+v, %v; want StateReleased", rec, err)
 		}
 		if got, err = c.Claim(ctx, event("e")); err != nil || got.Grant.Takeover != AttemptReleased || got.Grant.Attempt != 2 {
-			t.Fatalf("second: %+v, %v", got, err)
+			t.Fatalf("second Claim = %+v, %v; want attempt 2 after a release", got, err)
 		}
 		for name, err := range map[string]error{
-			"complete": c.Complete(ctx, g, Completion{}), "release": c.Release(ctx, g), "extend": second(c.Extend(ctx, g, 0)),
+			"complete": c.Complete(ctx, g, Completion{}), "release": c.Release(ctx, g), "extend": errOf(c.Extend(ctx, g, 0)),
 		} {
 			e, ok := errors.AsType[*Error](err)
 			if !ok || !errors.Is(err, ErrStale) || e.State != StateInProgress || e.Op != name || !e.NotApplied {
-				t.Errorf("%s of an old grant: %v", name, err)
+				t.Errorf("%s of an old grant = %v, want ErrStale, not applied, in state in progress", name, err)
 			}
 		}
 		if err := c.Complete(ctx, got.Grant, Completion{Body: []byte("a")}); err != nil {
 			t.Error(err)
 		}
 		if err := c.Complete(ctx, got.Grant, Completion{Body: []byte("a")}); err != nil {
-			t.Errorf("the same again: %v", err)
+			t.Errorf("repeating the completion = %v, want success", err)
 		}
 		if err := c.Complete(ctx, got.Grant, Completion{Body: []byte("b")}); !errors.Is(err, ErrResultConflict) {
-			t.Errorf("another result: %v", err)
+			t.Errorf("completing with another result = %v, want ErrResultConflict", err)
 		}
 		if rec, err := c.Lookup(ctx, "billing", "e"); err != nil || rec.State != StateCompleted || string(rec.Stored.Body) != "a" {
-			t.Errorf("lookup: %+v, %v", rec, err)
+			t.Errorf("Lookup after Complete = %+v, %v; want it completed with body a", rec, err)
 		}
 		if rec, err := c.Lookup(ctx, "billing", "never"); err != nil || rec.State != StateAbsent {
-			t.Errorf("lookup: %+v, %v", rec, err)
+			t.Errorf("Lookup of an unknown event = %+v, %v; want StateAbsent", rec, err)
 		}
 	})
 }
 
-func TestErrorTextSaysWhatHappened(t *testing.T) {
+func TestErrorMessageIncludesEveryDetail(t *testing.T) {
 	t.Parallel()
 	e := &Error{
 		Op: "claim", kind: ErrInvalid, Reason: "INVALID_FIELD", Field: "event_id", Limit: "1-512 bytes", RequestID: "r1",
@@ -585,11 +584,11 @@ func TestErrorTextSaysWhatHappened(t *testing.T) {
 	}
 	for _, part := range []string{"claim", "INVALID_FIELD", "event_id", "1-512 bytes", "r1", "1s", "handler failed", "outcome unknown"} {
 		if !strings.Contains(e.Error(), part) {
-			t.Errorf("%q does not say %q", e, part)
+			t.Errorf("%q does not contain %q", e, part)
 		}
 	}
 	e.NotApplied = true
 	if strings.Contains(e.Error(), "unknown") {
-		t.Errorf("%q", e)
+		t.Errorf("message = %q, want no unknown outcome for a call that was not applied", e)
 	}
 }

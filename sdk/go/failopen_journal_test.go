@@ -22,7 +22,9 @@ func withoutReconcile(_ context.Context, rpc string) error {
 	return nil
 }
 
-func TestJournalDecidesAfterARestart(t *testing.T) {
+// An event ran while failing open, and the server has not heard of it yet. A new client with the
+// same journal must decide its duplicates locally, because the server would grant them.
+func TestJournaledRunBlocksDuplicatesAfterARestart(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		policy  warifuv1.OnUnavailable // unspecified: not fetched yet
@@ -38,41 +40,41 @@ func TestJournalDecidesAfterARestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				journal, e := WithJournal(t.TempDir()+"/journal", 0), digested("e", "three")
-				first, f := newFailingOpen(t, journal)
-				f.down()
-				doingDown(Completion{Body: []byte("42")})(t, first)
-				_ = first.Close() // reports the run
+				journal, e := WithJournal(t.TempDir()+"/journal", 0), eventWithDigest("e", "three")
+				first, f := newUnclosedFailOpenClient(t, journal)
+				f.startOutage()
+				doEventWith(Completion{Body: []byte("42")})(t, first)
+				_ = first.Close() // fails, because the run is still in the journal
 				time.Sleep(tt.stopped)
 
-				c, f := setupAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler {
-					f.fail(withoutReconcile)
-					f.policyAfter(time.Second, tt.policy, nil)
+				c, f := newClientAndWrappedFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler {
+					f.setBeforeRPC(withoutReconcile)
+					f.delayPolicy(time.Second, tt.policy, nil)
 					return f
 				}, append(tt.opts, journal)...)
 				noCommonScheme := InProgress // only the policy can decide
 				if tt.policy != 0 {
-					policyIn(t, c)
+					fetchPolicy(t, c)
 					noCommonScheme = Mismatch
 				}
 				if r, err := c.Do(t.Context(), e, mustNotRun(t)); err != nil || !r.Replayed || string(r.Body) != "42" {
-					t.Errorf("Do: %+v, %v", r, err)
+					t.Errorf("Do = %+v, %v; want a replay of 42", r, err)
 				}
-				wantLocal(t, Duplicate)(c.Claim(t.Context(), e))
-				wantLocal(t, Duplicate)(c.Claim(t.Context(), e, WithWait(time.Second)))
-				wantLocal(t, Duplicate)(c.Record(t.Context(), e, Completion{}))
-				wantLocal(t, Mismatch)(c.Claim(t.Context(), digested("e", "four")))
-				wantLocal(t, noCommonScheme)(c.Claim(t.Context(), event("e")))
-				settleAll(t, c, f)
+				wantLocalDecision(t, Duplicate)(c.Claim(t.Context(), e))
+				wantLocalDecision(t, Duplicate)(c.Claim(t.Context(), e, WithWait(time.Second)))
+				wantLocalDecision(t, Duplicate)(c.Record(t.Context(), e, Completion{}))
+				wantLocalDecision(t, Mismatch)(c.Claim(t.Context(), eventWithDigest("e", "four")))
+				wantLocalDecision(t, noCommonScheme)(c.Claim(t.Context(), event("e")))
+				endOutageAndAwaitReconcile(t, c, f)
 				if a, err := c.Claim(t.Context(), e); err != nil || a.Local || a.Decision != Duplicate {
-					t.Errorf("after reconciliation: %+v, %v", a, err)
+					t.Errorf("Claim after reconciliation = %+v, %v; want Duplicate from the server", a, err)
 				}
 			})
 		})
 	}
 }
 
-func wantLocal(t *testing.T, want Decision) func(Claim, error) {
+func wantLocalDecision(t *testing.T, want Decision) func(Claim, error) {
 	t.Helper()
 	return func(a Claim, err error) {
 		t.Helper()
@@ -82,42 +84,43 @@ func wantLocal(t *testing.T, want Decision) func(Claim, error) {
 	}
 }
 
-func TestJournalDecidesAfterAPolicyChange(t *testing.T) {
+func TestJournaledRunBlocksDuplicatesAfterAPolicyChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t, WithMemory(0))
-		f.down()
+		c, f := newFailOpenClient(t, WithMemory(0))
+		f.startOutage()
 		running, err := c.Claim(t.Context(), event("e"))
-		f.fail(withoutReconcile)
-		f.declare("2", serverClosed)
+		f.setBeforeRPC(withoutReconcile)
+		f.setPolicy("2", serverClosed)
 		time.Sleep(2 * fakeRefresh)
-		wantLocal(t, InProgress)(c.Claim(t.Context(), event("e")))
+		wantLocalDecision(t, InProgress)(c.Claim(t.Context(), event("e")))
 		if err = errors.Join(err, c.Complete(t.Context(), running.Grant, Completion{})); err != nil {
 			t.Fatal(err)
 		}
-		wantLocal(t, Duplicate)(c.Claim(t.Context(), event("e")))
+		wantLocalDecision(t, Duplicate)(c.Claim(t.Context(), event("e")))
 	})
 }
 
+// While the first claim waits for the server, a second delivery of the event runs unprotected.
 func TestJournalOverridesAGrantInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
+		c, f := newFailOpenClient(t)
 		var claims atomic.Int32
-		f.fail(func(ctx context.Context, rpc string) error {
+		f.setBeforeRPC(func(ctx context.Context, rpc string) error {
 			if rpc != "BatchClaim" {
 				return withoutReconcile(ctx, rpc)
 			}
 			if claims.Add(1) > 1 {
-				return unavailable(t, true)
+				return storeUnavailableError(t, true)
 			}
 			time.Sleep(2 * time.Second)
 			return nil
 		})
-		time.AfterFunc(time.Second, func() { doingDown(Completion{})(t, c) })
-		wantLocal(t, Duplicate)(c.Claim(t.Context(), digested("e", "three")))
-		if n := f.rpcs("Release"); n != 1 {
-			t.Errorf("%d releases of the unused grant", n)
+		time.AfterFunc(time.Second, func() { doEventWith(Completion{})(t, c) })
+		wantLocalDecision(t, Duplicate)(c.Claim(t.Context(), eventWithDigest("e", "three")))
+		if n := f.rpcCount("Release"); n != 1 {
+			t.Errorf("%d releases of the unused grant, want 1", n)
 		}
 	})
 }

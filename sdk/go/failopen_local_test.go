@@ -16,32 +16,32 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
-// Between the moment when a delivery finds nothing and the one in which it takes the
-// event, another one may come and go.
-func TestAnotherDeliveryIsFirst(t *testing.T) {
+// During an outage, a delivery finds no local trace of its event and then takes the local lease.
+// The test runs a rival delivery exactly between these two steps.
+func TestUnprotectedClaimSeesARivalThatRacesAhead(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		end  func(context.Context, *Client, Grant) error
 		want Decision
 	}{
-		"at work":   {func(context.Context, *Client, Grant) error { return nil }, InProgress},
-		"completed": {func(ctx context.Context, c *Client, g Grant) error { return c.Complete(ctx, g, Completion{}) }, Duplicate},
-		"released":  {func(ctx context.Context, c *Client, g Grant) error { return c.Release(ctx, g) }, Unprotected},
+		"still running": {func(context.Context, *Client, Grant) error { return nil }, InProgress},
+		"completed":     {func(ctx context.Context, c *Client, g Grant) error { return c.Complete(ctx, g, Completion{}) }, Duplicate},
+		"released":      {func(ctx context.Context, c *Client, g Grant) error { return c.Release(ctx, g) }, Unprotected},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := failingOpen(t)
-				f.down()
-				var came atomic.Bool
+				c, f := newFailOpenClient(t)
+				f.startOutage()
+				var rivalRan atomic.Bool
 				var err error
-				c.local.leases, err = leases.New(func() time.Time { // Add looks at it first
-					if came.Swap(true) {
+				c.local.leases, err = leases.New(func() time.Time { // Add reads the clock before it takes the lease
+					if rivalRan.Swap(true) {
 						return time.Now()
 					}
 					a, err := c.Claim(t.Context(), event("e"))
 					if err != nil || a.Decision != Unprotected {
-						t.Errorf("the first: %+v, %v", a, err)
+						t.Errorf("rival's claim = %+v, %v; want Unprotected", a, err)
 					}
 					if err := tt.end(t.Context(), c, a.Grant); err != nil {
 						t.Error(err)
@@ -51,42 +51,41 @@ func TestAnotherDeliveryIsFirst(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if a, err := c.Claim(t.Context(), event("e")); err != nil || a.Decision != tt.want || !came.Load() {
-					t.Errorf("the second: %+v, %v", a, err)
+				if a, err := c.Claim(t.Context(), event("e")); err != nil || a.Decision != tt.want || !rivalRan.Load() {
+					t.Errorf("Claim = %+v, %v; want %s after the rival ran", a, err, tt.want)
 				}
-				f.up()
+				f.endOutage()
 			})
 		})
 	}
 }
 
-// One attempt is one run, however its ID is used.
-func TestUnprotectedAttemptsAreOneRun(t *testing.T) {
+func TestUnprotectedClaimsShareOneRunPerEventAndAttempt(t *testing.T) {
 	t.Parallel()
 	const attempt = "7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11"
-	c, f := failingOpen(t)
-	f.down()
+	c, f := newFailOpenClient(t)
+	f.startOutage()
 	var all sync.WaitGroup
 	for range 50 {
 		all.Go(func() {
 			if a, err := c.Claim(t.Context(), event("e"), WithAttemptID(attempt)); err != nil || a.Decision != Unprotected || !a.Grant.Unprotected {
-				t.Errorf("%+v, %v", a, err)
+				t.Errorf("Claim = %+v, %v; want an unprotected grant", a, err)
 			}
 		})
 	}
 	all.Wait()
 	if s := c.Unprotected(); s.Open != 1 || s.Waiting != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 1 open run for the 50 claims", s)
 	}
 	if a, err := c.Record(t.Context(), event("e"), Completion{}, WithAttemptID(attempt)); err != nil || a.Decision != Unprotected || a.Grant.Unprotected {
-		t.Errorf("a Record of it: %+v, %v", a, err)
+		t.Errorf("Record with the same attempt = %+v, %v; want Unprotected without a grant", a, err)
 	}
 	other, err := c.Claim(t.Context(), event("f"), WithAttemptID(attempt))
 	if err != nil || other.Grant.EventID != "f" {
-		t.Errorf("another event: %+v, %v", other, err)
+		t.Errorf("Claim of another event = %+v, %v; want a grant of f", other, err)
 	}
 	if s := c.Unprotected(); s.Open != 2 || s.Waiting != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 2 open runs", s)
 	}
 	for _, id := range []string{"e", "f"} {
 		g := Grant{Consumer: "billing", EventID: id, AttemptID: attempt, Unprotected: true}
@@ -95,38 +94,40 @@ func TestUnprotectedAttemptsAreOneRun(t *testing.T) {
 		}
 	}
 	if s := c.Unprotected(); s.Open != 0 || s.Waiting != 2 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want 2 waiting runs and none open", s)
 	}
-	f.up()
+	f.endOutage()
 }
 
-// Where the client will answer by itself, the server is told not to open: it would
-// journal a run that nobody makes.
-func TestServersJournalNoRunThatIsNone(t *testing.T) {
+// A server that fails open journals a run. So a claim that cannot lead to a run specifies
+// FAIL_CLOSED.
+func TestClaimThatWillNotRunForbidsTheServerToFailOpen(t *testing.T) {
 	t.Parallel()
+	// The client has already completed or still holds the event.
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		if r, err := c.Do(t.Context(), event("done"), returns(Completion{}, nil)); !r.Applied {
+		c, f := newFailOpenClient(t)
+		if r, err := c.Do(t.Context(), event("done"), handlerReturning(Completion{}, nil)); !r.Applied {
 			t.Fatal(err)
 		}
 		if a, err := c.Claim(t.Context(), event("held")); err != nil || a.Decision != Granted {
 			t.Fatal(err)
 		}
-		f.after = func(string) error { return unavailable(t, true) }
+		f.afterRPC = func(string) error { return storeUnavailableError(t, true) }
 		for id, want := range map[string]Decision{"done": Duplicate, "held": InProgress, "new": Unprotected} {
 			a, err := c.Claim(t.Context(), event(id))
 			f.mu.Lock()
-			strict := f.mu.strict[id]
+			failClosed := f.mu.failClosed[id]
 			f.mu.Unlock()
-			if err != nil || a.Decision != want || strict == (want == Unprotected) {
-				t.Errorf("%s: %+v, %v; the claim said FAIL_CLOSED: %v", id, a, err, strict)
+			if err != nil || a.Decision != want || failClosed == (want == Unprotected) {
+				t.Errorf("%s: Claim = %+v, %v with FAIL_CLOSED %v; want %s, with FAIL_CLOSED unless unprotected", id, a, err, failClosed, want)
 			}
 		}
-		f.after = nil
+		f.afterRPC = nil
 	})
+	// The claim only fetches an omitted result, or repeats a lost claim to release its grant.
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		f.edit = func(m proto.Message) {
+		c, f := newFailOpenClient(t)
+		f.editReply = func(m proto.Message) {
 			if r, ok := m.(*warifuv1.BatchClaimResponse); ok {
 				a := r.GetResults()[0].GetClaim()
 				a.Decision, a.Grant, *a.Accepted = warifuv1.Decision_DECISION_DUPLICATE, nil, true
@@ -142,73 +143,71 @@ func TestServersJournalNoRunThatIsNone(t *testing.T) {
 			}
 			return nil
 		}
-		f.declare("2", serverClosed)
+		f.setPolicy("2", serverClosed)
 		time.Sleep(fakeRefresh)
 		synctest.Wait()
-		f.edit, f.after = nil, lost
+		f.editReply, f.afterRPC = nil, lost
 		_, _ = c.Claim(t.Context(), event("withdrawn"), WithWait(time.Second))
 		synctest.Wait()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if !f.mu.strict["fetched"] || !f.mu.strict["withdrawn"] || len(f.mu.attempts["withdrawn"]) != 2 {
-			t.Errorf("the claims said FAIL_CLOSED: %v, %v", f.mu.strict, f.mu.attempts)
+		if !f.mu.failClosed["fetched"] || !f.mu.failClosed["withdrawn"] || len(f.mu.attempts["withdrawn"]) != 2 {
+			t.Errorf("FAIL_CLOSED by event = %v, attempts = %v; want it for both events, and 2 claims of withdrawn", f.mu.failClosed, f.mu.attempts)
 		}
 	})
 }
 
-// While runs wait to be reconciled, their events alone are answered by the client:
-// everybody else has a server to ask.
-func TestOnlyWhatWaitsIsAnsweredLocally(t *testing.T) {
+// The server is back, but Reconcile still fails. Only the event "alone" ran unprotected.
+func TestOnlyUnreconciledEventsAreDecidedLocally(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		if r, err := c.Do(t.Context(), event("done"), returns(Completion{}, nil)); !r.Applied {
+		c, f := newFailOpenClient(t)
+		if r, err := c.Do(t.Context(), event("done"), handlerReturning(Completion{}, nil)); !r.Applied {
 			t.Fatal(err)
 		}
 		held, err := c.Claim(t.Context(), event("held"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.down()
-		runDown(t, c, "alone")
-		f.fail(func(_ context.Context, rpc string) error {
+		f.startOutage()
+		runOneUnprotected(t, c, "alone")
+		f.setBeforeRPC(func(_ context.Context, rpc string) error {
 			if rpc == "Reconcile" {
 				return connect.NewError(connect.CodeUnavailable, "not yet")
 			}
 			return nil
 		})
-		time.Sleep(10 * time.Second) // the breaker probes
+		time.Sleep(10 * time.Second) // lets the circuit breaker allow a probe
 		_, _ = c.Claim(t.Context(), event("probe"))
 		for id, local := range map[string]bool{"done": false, "held": false, "alone": true} {
 			if a, err := c.Claim(t.Context(), event(id)); err != nil || a.Local != local || a.Decision == Unprotected || a.Decision == Granted {
-				t.Errorf("%s: %+v, %v", id, a, err)
+				t.Errorf("%s: Claim = %+v, %v; want no grant and Local = %t", id, a, err, local)
 			}
 		}
-		f.mu.Lock() // as an operator forgets it
+		f.mu.Lock() // simulates an operator who forgets the event
 		delete(f.mu.records, "done")
 		f.mu.Unlock()
 		if a, err := c.Claim(t.Context(), event("done")); err != nil || a.Decision != Granted {
-			t.Errorf("forgotten: %+v, %v", a, err)
+			t.Errorf("Claim of the forgotten event = %+v, %v; want Granted", a, err)
 		}
 		if err := c.Release(t.Context(), held.Grant); err != nil {
 			t.Error(err)
 		}
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		if a, err := c.Claim(t.Context(), event("alone")); err != nil || a.Local || a.Decision != Duplicate {
-			t.Errorf("reconciled: %+v, %v", a, err)
+			t.Errorf("Claim after reconciliation = %+v, %v; want Duplicate from the server", a, err)
 		}
 		if len(c.unprotected.mu.keys) != 0 || c.unprotected.unreconciled.Load() != 0 {
-			t.Errorf("%v still wait", c.unprotected.mu.keys)
+			t.Errorf("unreconciled keys = %v, want none", c.unprotected.mu.keys)
 		}
 	})
 }
 
-// Who has no time left when the run is journaled does not begin it.
-func TestTooLateToRunUnprotected(t *testing.T) {
+func TestCanceledCallerDoesNotStartItsUnprotectedRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		f.down()
+		c, f := newFailOpenClient(t)
+		f.startOutage()
 		a, err := c.Claim(t.Context(), event("e"))
 		if err != nil {
 			t.Fatal(err)
@@ -216,11 +215,11 @@ func TestTooLateToRunUnprotected(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if r, err := c.runUnprotected(ctx, &a.Grant, mustNotRun(t)); !errors.Is(err, context.Canceled) || r.Accepted || r.Unprotected {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("runUnprotected = %+v, %v; want context.Canceled and no run", r, err)
 		}
 		if s := c.Unprotected(); s.Open != 0 || s.Waiting != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("stats = %+v, want an empty journal", s)
 		}
-		f.up()
+		f.endOutage()
 	})
 }

@@ -19,93 +19,92 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// told collects what WithReconciled is told.
-type told struct {
+// reconciledLog collects the reports that the WithReconciled callback receives.
+type reconciledLog struct {
 	mu  sync.Mutex
 	all []Reconciled
 }
 
-func (r *told) option() Option {
-	return WithReconciled(func(is Reconciled) {
+func (r *reconciledLog) option() Option {
+	return WithReconciled(func(report Reconciled) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.all = append(r.all, is)
+		r.all = append(r.all, report)
 	})
 }
 
-func (r *told) list() []Reconciled {
+func (r *reconciledLog) list() []Reconciled {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.all
 }
 
-// runs makes n unprotected runs.
+// runUnprotected runs the events "0" to "n-1" during an outage.
 func runUnprotected(t *testing.T, c *Client, n int, done Completion) {
 	t.Helper()
 	for i := range n {
-		if r, err := c.Do(t.Context(), event(strconv.Itoa(i)), returns(done, nil)); !r.Unprotected || !r.Accepted {
-			t.Fatalf("%+v, %v", r, err)
+		if r, err := c.Do(t.Context(), event(strconv.Itoa(i)), handlerReturning(done, nil)); !r.Unprotected || !r.Accepted {
+			t.Fatalf("Do = %+v, %v; want an accepted, unprotected run", r, err)
 		}
 	}
 }
 
-// runDown makes one run, of a consumer whose policy may have been forgotten.
-func runDown(t *testing.T, c *Client, id string) {
+// runOneUnprotected runs one event during an outage. It fetches the policy first, because the
+// client evicts an idle one.
+func runOneUnprotected(t *testing.T, c *Client, id string) {
 	t.Helper()
-	policyIn(t, c)
-	if r, err := c.Do(t.Context(), event(id), returns(Completion{}, nil)); !r.Unprotected {
-		t.Fatalf("%+v, %v", r, err)
+	fetchPolicy(t, c)
+	if r, err := c.Do(t.Context(), event(id), handlerReturning(Completion{}, nil)); !r.Unprotected {
+		t.Fatalf("Do = %+v, %v; want an unprotected run", r, err)
 	}
 }
 
-// What became of each run is told, and how many wait.
-func TestReconciledIsTold(t *testing.T) {
+func TestCallbackAndStatsReportEachRunsSettlement(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var r told
-		c, f := failingOpen(t, r.option())
-		f.down()
-		began := time.Now()
+		var reports reconciledLog
+		c, f := newFailOpenClient(t, reports.option())
+		f.startOutage()
+		start := time.Now()
 		runUnprotected(t, c, 3, Completion{})
-		if _, err := c.Do(t.Context(), event("failed"), returns(Completion{}, errHandler)); !errors.Is(err, errHandler) {
-			t.Error(err)
+		if _, err := c.Do(t.Context(), event("failed"), handlerReturning(Completion{}, errHandler)); !errors.Is(err, errHandler) {
+			t.Errorf("Do = %v, want the handler's error", err)
 		}
 		time.Sleep(10 * time.Minute)
-		if s := c.Unprotected(); s.Waiting != 4 || s.Open != 0 || !s.Oldest.Equal(began) || s.Bytes == 0 || len(s.Settled) != 0 {
-			t.Errorf("%+v", s)
+		if s := c.Unprotected(); s.Waiting != 4 || s.Open != 0 || !s.Oldest.Equal(start) || s.Bytes == 0 || len(s.Settled) != 0 {
+			t.Errorf("stats during the outage = %+v, want 4 waiting runs and none settled", s)
 		}
-		// Another client was faster with two of them, one of which it has not completed.
+		// Meanwhile, another client has completed event 1 and holds event 2.
 		f.mu.Lock()
 		f.mu.records["1"] = &fakeRecord{state: warifuv1.State_STATE_COMPLETED, attempt: "another"}
 		f.mu.records["2"] = &fakeRecord{state: warifuv1.State_STATE_IN_PROGRESS, attempt: "another"}
 		f.mu.Unlock()
-		asked := f.rpcs("Reconcile")
-		if most := int(10*time.Minute/(reconcileBackoffMax/2)) + 20; asked > most || asked < 100 {
-			t.Errorf("asked %d times in 10 min", asked)
+		requests := f.rpcCount("Reconcile")
+		if most := int(10*time.Minute/(reconcileBackoffMax/2)) + 20; requests > most || requests < 100 {
+			t.Errorf("%d Reconcile requests in 10 min, want 100 to %d", requests, most)
 		}
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		want := []Settlement{RunRecorded, RanTwice, MayRunTwice, UnknownRun}
-		got := r.list()
-		for i, is := range got {
-			if is.Settlement != want[i] || is.Ran != (i < 3) || (is.FindingID != "") != (i == 1 || i == 2) || is.Err != nil ||
-				is.Consumer != "billing" || is.AttemptID == "" || is.EventID == "" || !is.At.Equal(began) {
-				t.Errorf("%d: %+v", i, is)
+		got := reports.list()
+		for i, report := range got {
+			if report.Settlement != want[i] || report.Ran != (i < 3) || (report.FindingID != "") != (i == 1 || i == 2) || report.Err != nil ||
+				report.Consumer != "billing" || report.AttemptID == "" || report.EventID == "" || !report.At.Equal(start) {
+				t.Errorf("report %d = %+v, want %s with the run's details, and a finding only for a conflict", i, report, want[i])
 			}
 		}
 		s := c.Unprotected()
 		if len(got) != 4 || s.Waiting != 0 || s.Bytes != 0 || !s.Oldest.IsZero() {
-			t.Errorf("%d told, %+v", len(got), s)
+			t.Errorf("%d reports with stats %+v, want 4 and an empty journal", len(got), s)
 		}
 		for _, settlement := range want {
 			if s.Settled[settlement] != 1 {
-				t.Errorf("%s: %d", settlement, s.Settled[settlement])
+				t.Errorf("Settled[%s] = %d, want 1", settlement, s.Settled[settlement])
 			}
 		}
 	})
 }
 
-// The words are those of the contract.
-func TestSettlementsAreTheContracts(t *testing.T) {
+func TestSettlementNamesMatchTheProtocol(t *testing.T) {
 	t.Parallel()
 	names := maps.Clone(warifuv1.Settlement_name)
 	delete(names, int32(warifuv1.Settlement_SETTLEMENT_RELEASED)) // only abandoned attempts get it, and they are not runs
@@ -115,23 +114,22 @@ func TestSettlementsAreTheContracts(t *testing.T) {
 		}
 	}
 	if len(names) != len(settlementNames) {
-		t.Error("there are others")
+		t.Errorf("the SDK has %d settlements, want the protocol's %d", len(settlementNames), len(names))
 	}
 }
 
-// Requests are bounded, in items and in bytes, and none is left out.
-func TestReconcilingInBatches(t *testing.T) {
+func TestEveryRunIsReconciledOnceInBoundedBatches(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		runs, bytes, most int
+		runs, bytes, batchMax int
 	}{"items": {1203, 0, 500}, "bytes": {12, 200 << 10, 5}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := failingOpen(t)
-				f.down()
+				c, f := newFailOpenClient(t)
+				f.startOutage()
 				runUnprotected(t, c, tt.runs, Completion{Body: make([]byte, tt.bytes)})
-				settleAll(t, c, f)
+				endOutageAndAwaitReconcile(t, c, f)
 				seen := map[string]bool{}
 				for _, r := range f.reconciled() {
 					if seen[r.GetEventId()] {
@@ -144,9 +142,9 @@ func TestReconcilingInBatches(t *testing.T) {
 				if len(seen) != tt.runs {
 					t.Errorf("%d of %d were settled", len(seen), tt.runs)
 				}
-				for _, n := range f.mu.sent {
-					if n > tt.most {
-						t.Errorf("%d in one request", n)
+				for _, n := range f.mu.reconcileSizes {
+					if n > tt.batchMax {
+						t.Errorf("%d runs in one request, want at most %d", n, tt.batchMax)
 					}
 				}
 			})
@@ -158,26 +156,27 @@ func itemError(reason warifuv1.Reason, code connect.Code, field string) *warifuv
 	return &warifuv1.ItemError{Code: code.String(), Info: &warifuv1.ErrorInfo{Reason: reason, Field: field, NotApplied: true}}
 }
 
-// What the server does not settle stays, or is told of when it never will be.
-func TestRunsThatAreRefused(t *testing.T) {
+// A run whose error can be temporary is sent again. A result that is too large is sent again
+// without its body. After a permanent error, the run is dropped and reported as not settled.
+func TestRefusedRunIsRetriedUnlessTheErrorIsPermanent(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		err     *warifuv1.ItemError
-		always  bool // and not only once
-		dropped error
+		always  bool  // the server refuses every time, not only the first
+		dropped error // the reported error, if the run is dropped
 		omitted warifuv1.ResultOmitted
 	}{
-		"store away":       {err: itemError(warifuv1.Reason_REASON_STORE_UNAVAILABLE, connect.CodeUnavailable, "")},
-		"quota":            {err: itemError(warifuv1.Reason_REASON_QUOTA_EXCEEDED, connect.CodeResourceExhausted, "items")},
-		"overloaded":       {err: itemError(warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, "")},
-		"bug":              {err: itemError(warifuv1.Reason_REASON_INTERNAL, connect.CodeInternal, "")},
-		"a clock ahead":    {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].ran_at")},
-		"invalid":          {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].event_id"), always: true, dropped: ErrInvalid},
-		"other consumers":  {err: itemError(warifuv1.Reason_REASON_PERMISSION_DENIED, connect.CodePermissionDenied, "")},
-		"suspended":        {err: itemError(warifuv1.Reason_REASON_TENANT_SUSPENDED, connect.CodePermissionDenied, "")},
-		"not declared yet": {err: itemError(warifuv1.Reason_REASON_UNKNOWN_CONSUMER, connect.CodeNotFound, "")},
-		"attempt ended":    {err: itemError(warifuv1.Reason_REASON_ATTEMPT_ENDED, connect.CodeFailedPrecondition, ""), always: true, dropped: ErrAttemptEnded},
-		"result too large": {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].completion.result"), omitted: warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED},
+		"store unavailable":  {err: itemError(warifuv1.Reason_REASON_STORE_UNAVAILABLE, connect.CodeUnavailable, "")},
+		"quota":              {err: itemError(warifuv1.Reason_REASON_QUOTA_EXCEEDED, connect.CodeResourceExhausted, "items")},
+		"overloaded":         {err: itemError(warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, "")},
+		"internal error":     {err: itemError(warifuv1.Reason_REASON_INTERNAL, connect.CodeInternal, "")},
+		"client clock ahead": {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].ran_at")},
+		"invalid":            {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].event_id"), always: true, dropped: ErrInvalid},
+		"permission denied":  {err: itemError(warifuv1.Reason_REASON_PERMISSION_DENIED, connect.CodePermissionDenied, "")},
+		"suspended":          {err: itemError(warifuv1.Reason_REASON_TENANT_SUSPENDED, connect.CodePermissionDenied, "")},
+		"not declared yet":   {err: itemError(warifuv1.Reason_REASON_UNKNOWN_CONSUMER, connect.CodeNotFound, "")},
+		"attempt ended":      {err: itemError(warifuv1.Reason_REASON_ATTEMPT_ENDED, connect.CodeFailedPrecondition, ""), always: true, dropped: ErrAttemptEnded},
+		"result too large":   {err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].completion.result"), omitted: warifuv1.ResultOmitted_RESULT_OMITTED_UNPROTECTED},
 		"bad metadata": {
 			err: itemError(warifuv1.Reason_REASON_INVALID_FIELD, connect.CodeInvalidArgument, "items[1].completion.metadata"), always: true, dropped: ErrInvalid,
 		},
@@ -185,11 +184,11 @@ func TestRunsThatAreRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				var r told
-				c, f := failingOpen(t, r.option())
-				f.down()
+				var reports reconciledLog
+				c, f := newFailOpenClient(t, reports.option())
+				f.startOutage()
 				times := 0
-				f.run = func(m *warifuv1.ReconcileItem) *warifuv1.ItemError {
+				f.failReconcileItem = func(m *warifuv1.ReconcileItem) *warifuv1.ItemError {
 					if m.GetEventId() != "1" {
 						return nil
 					}
@@ -199,23 +198,23 @@ func TestRunsThatAreRefused(t *testing.T) {
 					return nil
 				}
 				runUnprotected(t, c, 3, Completion{Body: []byte("x"), Outcome: Rejected})
-				settleAll(t, c, f)
+				endOutageAndAwaitReconcile(t, c, f)
 				var last Reconciled
-				for _, is := range r.list() {
-					if is.EventID == "1" {
-						last = is
+				for _, report := range reports.list() {
+					if report.EventID == "1" {
+						last = report
 					}
 				}
-				if len(r.list()) != 3 || !errors.Is(last.Err, tt.dropped) || (last.Settlement == NotSettled) != (tt.dropped != nil) {
-					t.Fatalf("%+v", r.list())
+				if len(reports.list()) != 3 || !errors.Is(last.Err, tt.dropped) || (last.Settlement == NotSettled) != (tt.dropped != nil) {
+					t.Fatalf("reports = %+v, want 3, with error %v for run 1 and NotSettled only with an error", reports.list(), tt.dropped)
 				}
 				if (tt.dropped != nil) != (c.Unprotected().Settled[NotSettled] == 1) {
-					t.Errorf("%+v", c.Unprotected())
+					t.Errorf("stats = %+v, want one NotSettled run exactly if it was dropped", c.Unprotected())
 				}
 				for _, m := range f.reconciled() {
 					if done := m.GetCompletion(); m.GetEventId() == "1" &&
 						(done.GetOutcome() != warifuv1.Outcome_OUTCOME_REJECTED || done.GetResultOmitted() != tt.omitted || (len(done.GetResult()) == 0) != (tt.omitted != 0)) {
-						t.Errorf("completion: %v", done)
+						t.Errorf("completion = %v, want a rejection with omission %v", done, tt.omitted)
 					}
 				}
 			})
@@ -223,8 +222,7 @@ func TestRunsThatAreRefused(t *testing.T) {
 	}
 }
 
-// An answer about another run settles nothing.
-func TestAnswersAboutOtherRuns(t *testing.T) {
+func TestMismatchedReconcileReplySettlesNothing(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(*warifuv1.ReconcileResponse){
 		"version":    func(r *warifuv1.ReconcileResponse) { r.ProtocolVersion = 2 },
@@ -237,60 +235,58 @@ func TestAnswersAboutOtherRuns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := failingOpen(t)
-				f.down()
+				c, f := newFailOpenClient(t)
+				f.startOutage()
 				runUnprotected(t, c, 1, Completion{})
-				f.edit = func(m proto.Message) {
+				f.editReply = func(m proto.Message) {
 					if r, ok := m.(*warifuv1.ReconcileResponse); ok {
 						edit(r)
 					}
 				}
-				f.up()
+				f.endOutage()
 				time.Sleep(time.Minute)
 				if s := c.Unprotected(); s.Waiting != 1 || len(f.reconciled()) == 0 {
-					t.Errorf("%+v", s)
+					t.Errorf("stats = %+v, want the run sent but still waiting", s)
 				}
-				f.edit = nil
-				settleAll(t, c, f)
+				f.editReply = nil
+				endOutageAndAwaitReconcile(t, c, f)
 			})
 		})
 	}
 }
 
-// A server that is back is met soon, by whatever it answers first.
-func TestReconcilingFollowsAnAnswer(t *testing.T) {
+func TestSuccessfulClaimCutsTheReconcileBackoffShort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		for n := range 10 { // a pause by itself may end soon, and not ten times
-			f.down()
-			runDown(t, c, "run "+strconv.Itoa(n))
+		c, f := newFailOpenClient(t)
+		for n := range 10 { // a random backoff may end early by chance, but not ten times
+			f.startOutage()
+			runOneUnprotected(t, c, "run "+strconv.Itoa(n))
 			time.Sleep(time.Hour)
-			f.up()
-			for i := range 20 { // the claims that find out
+			f.endOutage()
+			for i := range 20 { // these claims discover that the server is back
 				_, _ = c.Claim(t.Context(), event(fmt.Sprint("x ", n, i))) // unprotected, or granted
 				time.Sleep(100 * time.Millisecond)
 			}
 			if s := c.Unprotected(); s.Waiting != 0 {
-				t.Errorf("%d: %+v", n, s)
+				t.Errorf("outage %d: stats = %+v, want no waiting run 2s after it ended", n, s)
 			}
 		}
 	})
 }
 
-// Close reconciles what it can, and says what remains and where.
-func TestCloseReportsWhatIsJournaled(t *testing.T) {
+func TestCloseReconcilesRunsOrReportsThoseLeft(t *testing.T) {
 	t.Parallel()
 	t.Run("reconciled", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			c, f := failingOpen(t)
-			f.down()
+			c, f := newFailOpenClient(t)
+			f.startOutage()
 			runUnprotected(t, c, 700, Completion{})
-			time.AfterFunc(2*time.Second, f.up)
-			began := time.Now()
-			if err := errors.Join(c.Close(), c.Close()); err != nil || len(f.reconciled()) != 700 || time.Since(began) > closeDefault {
-				t.Errorf("%d after %s: %v", len(f.reconciled()), time.Since(began), err)
+			time.AfterFunc(2*time.Second, f.endOutage)
+			start := time.Now()
+			if err := errors.Join(c.Close(), c.Close()); err != nil || len(f.reconciled()) != 700 || time.Since(start) > closeDefault {
+				t.Errorf("%d runs reconciled after %s, Close = %v; want all 700 within the close timeout", len(f.reconciled()), time.Since(start), err)
 			}
 		})
 	})
@@ -301,75 +297,74 @@ func TestCloseReportsWhatIsJournaled(t *testing.T) {
 		t.Run("lost, "+name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := newFailingOpen(t, WithCloseTimeout(3*time.Second))
-				f.fail(fail)
+				c, f := newUnclosedFailOpenClient(t, WithCloseTimeout(3*time.Second))
+				f.setBeforeRPC(fail)
 				runUnprotected(t, c, 2, Completion{})
 				if _, err := c.Claim(t.Context(), event("open")); err != nil {
 					t.Fatal(err)
 				}
-				began := time.Now()
+				closeStart := time.Now()
 				err := c.Close()
 				e, ok := errors.AsType[*JournaledError](err)
 				if !ok || e.Entries != 3 || e.Path != "" || !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "lost") {
-					t.Errorf("close: %v", err)
+					t.Errorf("Close = %v, want a JournaledError for 3 lost runs, with no path and ErrUnavailable", err)
 				}
-				if d := time.Since(began); d > 3*time.Second+timeoutDefault {
-					t.Errorf("Close took %s", d)
+				if d := time.Since(closeStart); d > 3*time.Second+timeoutDefault {
+					t.Errorf("Close took %s, want at most its timeout plus one request's", d)
 				}
-				if again := c.Close(); again != err { //nolint:errorlint // the very same
-					t.Errorf("close again: %v", again)
+				if again := c.Close(); again != err { //nolint:errorlint // checks identity
+					t.Errorf("second Close = %v, want the same error", again)
 				}
 			})
 		})
 	}
 }
 
-// newFailingOpen is failingOpen whose Close is the test's own.
-func newFailingOpen(t *testing.T, opts ...Option) (*Client, *fake) {
+// newUnclosedFailOpenClient returns a client that has fetched a FAIL_OPEN policy. The test closes it.
+func newUnclosedFailOpenClient(t *testing.T, opts ...Option) (*Client, *fakeServer) {
 	t.Helper()
-	c, f := openAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { return f }, append([]Option{WithRetry(RetryPolicy{Tries: 1})}, opts...)...)
-	f.declare("1", serverOpen)
-	policyIn(t, c)
+	c, f := newUnclosedClientAndFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler { return f }, append([]Option{WithRetry(RetryPolicy{Tries: 1})}, opts...)...)
+	f.setPolicy("1", serverOpen)
+	fetchPolicy(t, c)
 	return c, f
 }
 
-// A journal in files is reconciled by the next client that has it, which also
-// catches its duplicates meanwhile.
-func TestJournalOutlivesItsClient(t *testing.T) {
+// The second client cannot reach the server either, but detects duplicates from the journal.
+func TestJournalOnDiskIsReconciledByALaterClient(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir() + "/journal"
-	c, f := newFailingOpen(t, WithJournal(path, 0), WithCloseTimeout(time.Millisecond))
-	f.down()
+	c, f := newUnclosedFailOpenClient(t, WithJournal(path, 0), WithCloseTimeout(time.Millisecond))
+	f.startOutage()
 	runUnprotected(t, c, 3, Completion{Body: []byte("42")})
 	if _, err := c.Claim(t.Context(), event("open")); err != nil {
 		t.Fatal(err)
 	}
 	if other, err := New("http://localhost", WithAPIKey("k"), WithJournal(path, 0)); err == nil {
-		_ = other.Close() // what matters is that there is one
-		t.Error("two clients have one journal")
+		_ = other.Close() // the test has already failed
+		t.Error("a second client opened a journal that is in use")
 	}
 	err := c.Close()
 	if e, ok := errors.AsType[*JournaledError](err); !ok || e.Entries != 4 || e.Path != path || !strings.Contains(err.Error(), path) {
-		t.Errorf("close: %v", err)
+		t.Errorf("first Close = %v, want a JournaledError with 4 entries and the path", err)
 	}
-	away := func(f *fake) warifuv1connect.ClaimServiceHandler { f.down(); return f }
-	second, _ := openAs(t, away, WithJournal(path, 0), WithCloseTimeout(time.Millisecond), WithFailurePolicy(FailOpen), WithRetry(RetryPolicy{Tries: 1}))
+	unreachable := func(f *fakeServer) warifuv1connect.ClaimServiceHandler { f.startOutage(); return f }
+	second, _ := newUnclosedClientAndFake(t, unreachable, WithJournal(path, 0), WithCloseTimeout(time.Millisecond), WithFailurePolicy(FailOpen), WithRetry(RetryPolicy{Tries: 1}))
 	if a, err := second.Claim(t.Context(), event("0")); err != nil || a.Decision != Duplicate || !a.Local || string(a.Stored.Body) != "42" {
-		t.Errorf("a duplicate of an earlier process: %+v, %v", a, err)
+		t.Errorf("second client's claim = %+v, %v; want a local Duplicate with body 42", a, err)
 	}
 	if e, ok := errors.AsType[*JournaledError](second.Close()); !ok || e.Entries != 4 {
-		t.Errorf("close: %v", e)
+		t.Errorf("second Close = %v, want a JournaledError with 4 entries", e)
 	}
-	var r told
-	next, f := newFailingOpen(t, WithJournal(path, 0), r.option())
+	var reports reconciledLog
+	next, f := newUnclosedFailOpenClient(t, WithJournal(path, 0), reports.option())
 	for range 1000 {
 		if next.Unprotected().Waiting == 0 {
 			break
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if err := next.Close(); err != nil || len(r.list()) != 4 {
-		t.Errorf("%+v, %v", r.list(), err)
+	if err := next.Close(); err != nil || len(reports.list()) != 4 {
+		t.Errorf("third client: reports %+v, Close = %v; want 4 and nil", reports.list(), err)
 	}
 	ran := 0
 	for _, m := range f.reconciled() {
@@ -378,7 +373,7 @@ func TestJournalOutlivesItsClient(t *testing.T) {
 		}
 	}
 	if ran != 3 {
-		t.Errorf("%d of 3 ran: %v", ran, f.reconciled())
+		t.Errorf("%d runs were reconciled with their result, want 3: %v", ran, f.reconciled())
 	}
 }
 

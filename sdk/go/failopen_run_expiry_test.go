@@ -9,9 +9,9 @@ import (
 )
 
 // claimUnprotected starts an outage, and claims the event "e" during it.
-func claimUnprotected(t *testing.T, c *Client, f *fake, opts ...ClaimOption) Grant {
+func claimUnprotected(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) Grant {
 	t.Helper()
-	f.down()
+	f.startOutage()
 	claimed, err := c.Claim(t.Context(), event("e"), opts...)
 	if err != nil || claimed.Decision != Unprotected {
 		t.Fatalf("got %+v, %v, want an unprotected grant", claimed, err)
@@ -30,10 +30,10 @@ func wantDecision(t *testing.T, c *Client, want Decision) {
 func TestUnendedUnprotectedGrantIsReportedAndFreesItsEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var reports told
-		c, f := failingOpen(t, reports.option())
+		var reports reconciledLog
+		c, f := newFailOpenClient(t, reports.option())
 		g := claimUnprotected(t, c, f)
-		f.up()
+		f.endOutage()
 
 		time.Sleep(fallbackLease - time.Second)
 		wantDecision(t, c, InProgress)
@@ -61,10 +61,10 @@ func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := failingOpen(t)
+				c, f := newFailOpenClient(t)
 				end := time.Now().Add(tt.want)
 				g := claimUnprotected(t, c, f, WithLease(tt.lease))
-				f.up()
+				f.endOutage()
 				for _, lease := range tt.extends {
 					time.Sleep(20 * time.Second)
 					if _, err := c.Extend(t.Context(), g, lease); err != nil {
@@ -84,7 +84,7 @@ func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
+		c, f := newFailOpenClient(t)
 		g := claimUnprotected(t, c, f)
 		time.Sleep(2 * fallbackLease)
 
@@ -97,7 +97,7 @@ func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 		}
 
 		wantDecision(t, c, Duplicate)
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		wantDecision(t, c, Duplicate)
 	})
 }
@@ -105,7 +105,7 @@ func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
+		c, f := newFailOpenClient(t)
 		g := claimUnprotected(t, c, f)
 		time.Sleep(2 * fallbackLease)
 
@@ -113,7 +113,7 @@ func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		wantDecision(t, c, Granted)
 	})
 }
@@ -121,10 +121,10 @@ func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 func TestUnprotectedRunOfDoDoesNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		f.down()
+		c, f := newFailOpenClient(t)
+		f.startOutage()
 		_, err := c.Do(t.Context(), event("e"), func(ctx context.Context, g Grant) (Completion, error) {
-			f.up()
+			f.endOutage()
 			_, err := c.Extend(ctx, g, 0)
 			time.Sleep(time.Hour)
 			wantDecision(t, c, InProgress)

@@ -15,29 +15,30 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
 )
 
-// The fake server cannot abandon attempts, so these tests cover the fallback. Package warifutest
-// tests abandoning against the real server.
+// A client abandons an attempt whose claim or release had no reply, by reporting it in a Reconcile
+// call. The fake rejects that report like an older server, so these tests cover the fallback: the
+// client repeats the claim and releases its grant. Package warifutest tests the real server.
 
-// loseClaim makes a claim of event "e" that the server applies but does not answer.
-func loseClaim(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
+// loseClaim claims event "e" under the Hold policy. The server applies the claim, but the reply is lost.
+func loseClaim(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	t.Helper()
-	f.after = func(string) error { return connect.NewError(connect.CodeUnavailable, "lost") }
+	f.afterRPC = func(string) error { return connect.NewError(connect.CodeUnavailable, "lost") }
 	if _, err := c.Claim(t.Context(), event("e"), opts...); !errors.Is(err, ErrOutcomeUnknown) {
-		t.Fatal(err)
+		t.Fatalf("Claim = %v, want ErrOutcomeUnknown", err)
 	}
-	f.after, f.record("e").hold = nil, true
+	f.afterRPC, f.record("e").hold = nil, true
 }
 
 // loseRelease has a handler of event "e" return Retryable as an outage begins.
-func loseRelease(t *testing.T, c *Client, f *fake, opts ...ClaimOption) {
+func loseRelease(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	t.Helper()
 	_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
 		f.record("e").hold = true
-		f.down()
+		f.startOutage()
 		return Completion{}, Retryable(errors.New("busy"))
 	}, opts...)
 	if !errors.Is(err, ErrUnavailable) {
-		t.Fatal(err)
+		t.Fatalf("Do = %v, want ErrUnavailable", err)
 	}
 }
 
@@ -46,7 +47,7 @@ func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 2 * fakeLease} {
 		for _, wait := range []time.Duration{0, time.Second} {
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 				loseClaim(t, c, f)
 				abandoned := f.record("e").attempt
 				time.Sleep(delay)
@@ -64,7 +65,7 @@ func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 					}
 				}
 				if len(granted) != 1 || slices.Contains(granted, abandoned) {
-					t.Errorf("delay %s, wait %s: granted %v after %s", delay, wait, granted, abandoned)
+					t.Errorf("delay %s, wait %s: granted %v, want one attempt other than the abandoned %s", delay, wait, granted, abandoned)
 				}
 			})
 		}
@@ -75,31 +76,32 @@ func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f)
 		f.record("e").attempt = uuid.NewString()
 		for range 3 {
 			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
-				t.Fatalf("%s, %v", claim.Decision, err)
+				t.Fatalf("Claim = %s, %v; want InProgress", claim.Decision, err)
 			}
 		}
-		reports := f.rpcs("Reconcile")
+		reports := f.rpcCount("Reconcile")
 		time.Sleep(time.Minute)
-		if f.rpcs("Reconcile") == reports || f.rpcs("Claim") != 1 {
-			t.Errorf("%d later reports, %d repeated claims", f.rpcs("Reconcile")-reports, f.rpcs("Claim"))
+		if f.rpcCount("Reconcile") == reports || f.rpcCount("Claim") != 1 {
+			t.Errorf("%d later reports and %d repeated claims, want some reports and 1 claim", f.rpcCount("Reconcile")-reports, f.rpcCount("Claim"))
 		}
 	})
 }
 
+// A waiting claim may still be granted after the first report, so Close reports it again.
 func TestCloseRepeatsTheReportForALongPollInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f, WithWait(time.Second))
 		start := time.Now()
-		_ = c.Close() // checked by setup
-		if took := time.Since(start); took < abandonSettleTime || took > time.Second || f.rpcs("Reconcile") < 3 {
-			t.Errorf("%d reports in %s", f.rpcs("Reconcile"), took)
+		_ = c.Close() // the cleanup checks the error
+		if took := time.Since(start); took < abandonSettleTime || took > time.Second || f.rpcCount("Reconcile") < 3 {
+			t.Errorf("Close sent %d reports in %s, want at least 3 within abandonSettleTime to 1s", f.rpcCount("Reconcile"), took)
 		}
 	})
 }
@@ -108,30 +110,30 @@ func TestCloseRepeatsTheReportForALongPollInFlight(t *testing.T) {
 func TestAbandonedAttemptIsReportedBeforeARunOfItsEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		c.abandoned.queue.Stop()
 		c.abandoned.abandon(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.NewString()})
 		if _, err := c.reconciler.send(t.Context(), []runjournal.Entry{{Run: runjournal.Run{Consumer: "c", EventID: "e"}}}); err != nil {
 			t.Fatal(err)
 		}
-		if requests, runs := f.rpcs("Reconcile"), len(f.reconciled()); requests != 2 || runs != 1 {
-			t.Errorf("%d requests, %d runs", requests, runs)
+		if requests, runs := f.rpcCount("Reconcile"), len(f.reconciled()); requests != 2 || runs != 1 {
+			t.Errorf("%d requests and %d runs, want 2 requests (the abandoned attempt, then the run) and 1 run", requests, runs)
 		}
 	})
 }
 
 func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 	t.Parallel()
-	for name, prepare := range map[string]func(*testing.T, *Client, *fake){
-		"claim with the caller's ID": func(t *testing.T, c *Client, f *fake) {
+	for name, prepare := range map[string]func(*testing.T, *Client, *fakeServer){
+		"claim with the caller's ID": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
 			loseClaim(t, c, f, WithAttemptID(uuid.NewString()))
 		},
-		"release with the caller's ID": func(t *testing.T, c *Client, f *fake) {
+		"release with the caller's ID": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
 			loseRelease(t, c, f, WithAttemptID(uuid.NewString()))
 		},
-		"another attempt": func(t *testing.T, c *Client, f *fake) {
+		"another attempt": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
 			loseClaim(t, c, f)
 			f.record("e").attempt = uuid.NewString()
@@ -139,9 +141,9 @@ func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 	} {
 		for delay, want := range map[time.Duration]Decision{5 * time.Second: InProgress, 2 * fakeLease: InDoubt} {
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 				prepare(t, c, f)
-				f.up()
+				f.endOutage()
 				time.Sleep(delay)
 				if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != want {
 					t.Errorf("%s: got %v, %v; want %v", name, claim.Decision, err, want)
@@ -155,48 +157,50 @@ func TestFailedReleaseIsResent(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"background", "redelivery", "close"} {
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+			c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 			loseRelease(t, c, f)
 			switch when {
 			case "background":
 				time.Sleep(time.Minute)
-				f.up()
+				f.endOutage()
 				time.Sleep(2 * resendInterval)
 			case "redelivery":
-				f.up()
+				f.endOutage()
 				if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != Granted {
-					t.Errorf("redelivery: %v, %v", claim.Decision, err)
+					t.Errorf("redelivery = %v, %v; want Granted", claim.Decision, err)
 				}
 				return
 			case "close":
-				f.up()
-				_ = c.Close() // checked by setup
+				f.endOutage()
+				_ = c.Close() // the cleanup checks the error
 			}
-			if state := f.record("e").state; state != warifuv1.State_STATE_RELEASED || f.rpcs("Release") > 122 {
-				t.Errorf("%s: %s after %d sends", when, state, f.rpcs("Release"))
+			// A minute's outage allows at most two sends a second, plus the first and the last.
+			if state := f.record("e").state; state != warifuv1.State_STATE_RELEASED || f.rpcCount("Release") > 122 {
+				t.Errorf("%s: the event is %s after %d sends, want it released after at most 122", when, state, f.rpcCount("Release"))
 			}
 		})
 	}
 }
 
-func TestAbandonedAttemptsAreBounded(t *testing.T) {
+// A full table first drops attempts that the server has acknowledged, and the others only by age.
+func TestAbandonedAttemptsAreBoundedInCountAndAge(t *testing.T) {
 	t.Parallel()
 	table := newAbandoner(nil)
 	table.queue.Stop()
 	add := func(a *abandonedAttempt) bool { return table.queue.Add(a.key(), a, 1) }
 	start := time.Now()
-	answered := &abandonedAttempt{eventID: "e", addedAt: start}
-	add(answered)
-	table.reschedule(answered, false, start)
+	acknowledged := &abandonedAttempt{eventID: "e", addedAt: start}
+	add(acknowledged)
+	table.reschedule(acknowledged, false, start)
 	for add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
 	}
 	if n := table.queue.Len(); n != abandonedMax {
-		t.Fatalf("%d attempts", n)
+		t.Fatalf("the table holds %d attempts, want abandonedMax", n)
 	}
 	if n := table.expire(start.Add(crowdedDelayMax + 1)); n != 0 || table.find(&Event{ID: "e"}) != nil {
-		t.Errorf("the answered attempt was kept, or %d others expired", n)
+		t.Errorf("the acknowledged attempt was kept, or %d others expired; want only it dropped", n)
 	}
 	if n := table.expire(start.Add(abandonedAgeMax + 1)); n != abandonedMax-1 || table.queue.Len() != 0 {
-		t.Errorf("%d expired, %d left", n, table.queue.Len())
+		t.Errorf("%d attempts expired and %d are left, want all expired", n, table.queue.Len())
 	}
 }

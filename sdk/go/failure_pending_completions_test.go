@@ -15,17 +15,18 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// stranded returns a client whose completion of event "e" fails with the code.
-func stranded(t *testing.T, code connect.Code) (*Client, *fake) {
+// clientWithPendingCompletion returns a client whose completion of event "e" keeps failing with
+// the code. The client resends it in the background.
+func clientWithPendingCompletion(t *testing.T, code connect.Code) (*Client, *fakeServer) {
 	t.Helper()
-	c, f := openAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { return f }, WithRetry(RetryPolicy{Tries: 1}))
+	c, f := newUnclosedClientAndFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler { return f }, WithRetry(RetryPolicy{Tries: 1}))
 	failure := rpcError(t, code, &warifuv1.ErrorInfo{NotApplied: true})
 	_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
-		f.fail(func(context.Context, string) error { return failure })
+		f.setBeforeRPC(func(context.Context, string) error { return failure })
 		return Completion{}, nil
 	})
 	if !errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("a pending completion may still be applied: %v", err)
+		t.Errorf("Do = %v, want ErrOutcomeUnknown, because a pending completion may still be applied", err)
 	}
 	return c, f
 }
@@ -34,11 +35,11 @@ func TestCloseReportsUnrecordedCompletions(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[connect.Code]time.Duration{connect.CodeUnavailable: closeDefault, connect.CodeUnauthenticated: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			c, _ := stranded(t, code)
-			began := time.Now()
+			c, _ := clientWithPendingCompletion(t, code)
+			start := time.Now()
 			e, ok := errors.AsType[*UnrecordedError](c.Close())
-			if !ok || len(e.Grants) != 1 || e.Grants[0].EventID != "e" || time.Since(began) != want {
-				t.Errorf("%s, after %s: %v", code, time.Since(began), c.Close())
+			if !ok || len(e.Grants) != 1 || e.Grants[0].EventID != "e" || time.Since(start) != want {
+				t.Errorf("%s: after %s, Close = %v; want an UnrecordedError for event e after %s", code, time.Since(start), c.Close(), want)
 			}
 		})
 	}
@@ -47,24 +48,25 @@ func TestCloseReportsUnrecordedCompletions(t *testing.T) {
 func TestPendingCompletionsExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := stranded(t, connect.CodePermissionDenied)
+		c, f := clientWithPendingCompletion(t, connect.CodePermissionDenied)
 		time.Sleep(pendingAgeMax - time.Minute)
-		before := f.rpcs("BatchComplete")
+		before := f.rpcCount("BatchComplete")
 		time.Sleep(time.Minute)
-		atEnd := f.rpcs("BatchComplete")
+		atEnd := f.rpcCount("BatchComplete")
 		time.Sleep(time.Minute)
-		if err := c.Close(); err != nil || before == atEnd || f.rpcs("BatchComplete") != atEnd {
-			t.Errorf("%d, %d, then %d sends: %v", before, atEnd, f.rpcs("BatchComplete"), err)
+		if err := c.Close(); err != nil || before == atEnd || f.rpcCount("BatchComplete") != atEnd {
+			t.Errorf("%d sends a minute before the expiry, %d at it and %d later, Close = %v; want resends only until the expiry", before, atEnd, f.rpcCount("BatchComplete"), err)
 		}
 	})
 }
 
-// A server delays takeovers for one minute after a lock blocked a completion, so none may wait that long for its turn.
+// After a lock blocks a completion, the server delays takeovers for one minute. Every pending
+// completion must be resent well within that time.
 func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const events = 300
-		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		locked := itemError(warifuv1.Reason_REASON_OVERLOADED, connect.CodeResourceExhausted, "")
 		locked.Info.RetryAfter = durationOf(200 * time.Millisecond)
 		var calls sync.WaitGroup
@@ -79,7 +81,7 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 		time.Sleep(time.Second)
 		sends := map[string]int{}
 		f.mu.Lock()
-		f.item = func(id string) *warifuv1.ItemError { sends[id]++; return locked }
+		f.failItem = func(id string) *warifuv1.ItemError { sends[id]++; return locked }
 		f.mu.Unlock()
 		calls.Wait()
 		time.Sleep(time.Minute)
@@ -90,12 +92,12 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			f.mu.Lock()
 			if len(sends) != events || sends["0"] > 3 {
-				t.Errorf("period %d: %d of %d completions were resent, the first %d times", period, len(sends), events, sends["0"])
+				t.Errorf("period %d: %d of %d completions were resent, the first %d times; want all, and at most 3 times", period, len(sends), events, sends["0"])
 			}
 			f.mu.Unlock()
 		}
 		f.mu.Lock()
-		f.item = nil
+		f.failItem = nil
 		f.mu.Unlock()
 	})
 }
@@ -103,19 +105,20 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 func TestOverloadedReleasesAreResentOneAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}))
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		overloaded := rpcError(t, connect.CodeResourceExhausted, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_OVERLOADED, NotApplied: true})
-		f.fail(func(context.Context, string) error { return overloaded })
+		f.setBeforeRPC(func(context.Context, string) error { return overloaded })
 		for i := range 100 {
 			c.releases.enqueue(&pendingCompletion{grant: Grant{Consumer: "c", EventID: strconv.Itoa(i)}})
 		}
 		time.Sleep(10 * resendInterval)
-		if sent := f.rpcs("Release"); sent < 10 || sent > 20 {
-			t.Errorf("%d releases in 10 to 20 rounds", sent)
+		if sent := f.rpcCount("Release"); sent < 10 || sent > 20 {
+			t.Errorf("%d releases in 10 to 20 rounds, want one in each round", sent)
 		}
 	})
 }
 
+// Beyond the limit, the resender keeps only the hash of a body.
 func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
 	r := newResender(resendPolicy{})
@@ -129,12 +132,12 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	}
 	first, last := r.find(&Event{ID: "0"}), r.find(&Event{ID: strconv.Itoa(n - 1)})
 	if r.queue.Size() > pendingBytesMax || first.done.Body == nil || last.done.Body != nil || last.done.omittedSHA256 == nil {
-		t.Errorf("%d entries in %d bytes; bodies of %d and %d bytes", n, r.queue.Size(), len(first.done.Body), len(last.done.Body))
+		t.Errorf("%d entries in %d bytes, with first and last bodies of %d and %d bytes; want the limit kept and only the last body omitted", n, r.queue.Size(), len(first.done.Body), len(last.done.Body))
 	}
 	for _, p := range r.queue.All() {
 		r.remove(p)
 	}
 	if r.queue.Size() != 0 || r.queue.Len() != 0 {
-		t.Errorf("%d bytes and %d entries are left", r.queue.Size(), r.queue.Len())
+		t.Errorf("%d bytes and %d entries are left, want none", r.queue.Size(), r.queue.Len())
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
-// policyAfter has the consumer's policy come after d, or an error.
-func (f *fake) policyAfter(d time.Duration, on warifuv1.OnUnavailable, err error) {
-	f.answers(func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
+// delayPolicy makes GetPolicy return the failure policy on, or err, after the delay d.
+func (f *fakeServer) delayPolicy(d time.Duration, on warifuv1.OnUnavailable, err error) {
+	f.setGetPolicy(func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
 		if backoff.Sleep(ctx, d) != nil {
 			return nil, ctx.Err()
 		}
@@ -27,122 +27,122 @@ func (f *fake) policyAfter(d time.Duration, on warifuv1.OnUnavailable, err error
 	})
 }
 
-// What was done and granted before the policy was known counts when it turns out to
-// be FAIL_OPEN, by its window. Where it cannot, nothing is kept.
-func TestDoneBeforeThePolicyIsKnown(t *testing.T) {
+// The client caches completions and grants while its first policy fetch is in flight, in case the
+// policy is FAIL_OPEN. They expire with the redelivery window. A client that cannot fail open
+// caches nothing.
+func TestEventsBeforeThePolicyArrivesAreCachedForAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		client FailurePolicy
-		err    error // of the policy
-		kept   bool
-		takes  time.Duration // each request
-		after  time.Duration
-		want   Decision
+		client  FailurePolicy
+		err     error // the error of GetPolicy
+		cached  bool
+		latency time.Duration // of each request
+		after   time.Duration // the time from the start of the outage to the duplicate
+		want    Decision
 	}{
-		"learned later":         {kept: true, want: Duplicate},
-		"learned meanwhile":     {kept: true, takes: 2 * time.Second, want: Duplicate},
-		"before the window":     {kept: true, after: fakeWindow - 3*time.Second, want: Duplicate},
-		"after it":              {kept: true, after: fakeWindow, want: Unprotected},
-		"a closed client":       {client: FailClosed},
-		"a policy that is none": {err: connect.NewError(connect.CodePermissionDenied, "no")},
+		"policy arrives after the events": {cached: true, want: Duplicate},
+		"policy arrives during a request": {cached: true, latency: 2 * time.Second, want: Duplicate},
+		"within the window":               {cached: true, after: fakeWindow - 3*time.Second, want: Duplicate},
+		"after the window":                {cached: true, after: fakeWindow, want: Unprotected},
+		"fail-closed client":              {client: FailClosed},
+		"policy fetch denied":             {err: connect.NewError(connect.CodePermissionDenied, "no")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(tt.client))
-				f.policyAfter(time.Second, serverOpen, tt.err)
-				f.before = func(context.Context, string) error { time.Sleep(tt.takes); return nil }
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(tt.client))
+				f.delayPolicy(time.Second, serverOpen, tt.err)
+				f.beforeRPC = func(context.Context, string) error { time.Sleep(tt.latency); return nil }
 				if tt.err != nil {
-					_, _ = c.Policy(t.Context(), "billing") // refused
+					_, _ = c.Policy(t.Context(), "billing") // fails
 				}
-				if r, err := c.Do(t.Context(), event("done"), returns(Completion{Body: []byte("42")}, nil)); !r.Applied {
+				if r, err := c.Do(t.Context(), event("done"), handlerReturning(Completion{Body: []byte("42")}, nil)); !r.Applied {
 					t.Fatal(err)
 				}
 				held, err := c.Claim(t.Context(), event("held"))
-				if err != nil || (held.Grant.active != nil) != tt.kept {
-					t.Fatalf("%+v, %v", held, err)
+				if err != nil || (held.Grant.active != nil) != tt.cached {
+					t.Fatalf("Claim = %+v, %v; want it tracked locally = %t", held, err, tt.cached)
 				}
 				time.Sleep(time.Second)
 				synctest.Wait() // the policy arrives at this same instant
-				f.down()
-				if !tt.kept {
+				f.startOutage()
+				if !tt.cached {
 					if _, err := c.Do(t.Context(), event("done"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) {
-						t.Error(err)
+						t.Errorf("Do in the outage = %v, want ErrUnavailable", err)
 					}
-					f.up()
+					f.endOutage()
 					return
 				}
 				if a, err := c.Claim(t.Context(), event("held")); err != nil || a.Decision != InProgress {
-					t.Errorf("%+v, %v", a, err)
+					t.Errorf("Claim of the held event = %+v, %v; want InProgress", a, err)
 				}
 				time.Sleep(tt.after)
-				policyIn(t, c)
+				fetchPolicy(t, c)
 				if a, err := c.Claim(t.Context(), event("done")); err != nil || a.Decision != tt.want || a.Local != (tt.want == Duplicate) {
-					t.Errorf("%+v, %v", a, err)
+					t.Errorf("Claim of the completed event = %+v, %v; want %s, local only if a duplicate", a, err, tt.want)
 				}
-				f.up()
+				f.endOutage()
 			})
 		})
 	}
 }
 
-// A client that is open by itself is not looser than a policy that is on its way, and
-// waits for it where it matters: when nobody can be asked.
-func TestOpenClientsHearOfThePolicyFirst(t *testing.T) {
+// A client configured with FailOpen must not be looser than the consumer's policy. So when a claim
+// fails, it waits for the policy fetch in flight. If that fails too, it fails open.
+func TestFailOpenClientWaitsForThePolicyBeforeRunning(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		on   warifuv1.OnUnavailable
 		err  error
 		runs bool
 	}{
-		"closed":           {on: serverClosed},
-		"open":             {on: serverOpen, runs: true},
-		"it cannot be had": {err: connect.NewError(connect.CodeUnavailable, "down"), runs: true},
+		"closed":             {on: serverClosed},
+		"open":               {on: serverOpen, runs: true},
+		"policy fetch fails": {err: connect.NewError(connect.CodeUnavailable, "down"), runs: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(FailOpen))
-				f.policyAfter(100*time.Millisecond, tt.on, tt.err)
-				f.fail(func(context.Context, string) error { return unavailable(t, true) })
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(FailOpen))
+				f.delayPolicy(100*time.Millisecond, tt.on, tt.err)
+				f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 				ran := false
 				_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
 					ran = true
 					return Completion{}, nil
 				})
 				if e, _ := errors.AsType[*Error](err); ran != tt.runs || (err == nil) != tt.runs || e != nil && e.OnUnavailable != FailClosed {
-					t.Errorf("ran: %v, %v", ran, err)
+					t.Errorf("ran = %v with error %v, want %v, and a fail-closed error otherwise", ran, err, tt.runs)
 				}
-				f.up()
+				f.endOutage()
 			})
 		})
 	}
-	synctest.Test(t, func(t *testing.T) { // nobody waits longer than their own context
-		c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(FailOpen))
-		f.policyAfter(time.Minute, serverOpen, nil)
-		f.down()
+	synctest.Test(t, func(t *testing.T) { // the wait ends with the caller's context
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(FailOpen))
+		f.delayPolicy(time.Minute, serverOpen, nil)
+		f.startOutage()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		began := time.Now()
-		if _, err := c.Do(ctx, event("e"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) || time.Since(began) != time.Second {
-			t.Errorf("after %s: %v", time.Since(began), err)
+		start := time.Now()
+		if _, err := c.Do(ctx, event("e"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) || time.Since(start) != time.Second {
+			t.Errorf("Do returned after %s with %v, want ErrUnavailable after 1s", time.Since(start), err)
 		}
-		f.up()
+		f.endOutage()
 	})
 }
 
-// Who was told that a consumer is closed runs nothing, also when it is told nothing
-// any more, or the server goes by another policy meanwhile.
-func TestToldToBeClosed(t *testing.T) {
+// This holds even if the server responds UNPROTECTED, or later denies the policy fetch.
+func TestClientThatFetchedFailClosedNeverRunsUnprotected(t *testing.T) {
 	t.Parallel()
 	for name, client := range map[string]FailurePolicy{"declared": AsDeclared, "an open client": FailOpen} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(client))
-				f.policyAfter(0, serverClosed, nil)
-				policyIn(t, c)
-				f.edit = func(m proto.Message) {
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithFailurePolicy(client))
+				f.delayPolicy(0, serverClosed, nil)
+				fetchPolicy(t, c)
+				f.editReply = func(m proto.Message) {
 					if r, ok := m.(*warifuv1.BatchClaimResponse); ok {
 						a := r.GetResults()[0].GetClaim()
 						a.Decision, a.Grant, *a.Accepted = warifuv1.Decision_DECISION_UNPROTECTED, nil, false
@@ -150,18 +150,18 @@ func TestToldToBeClosed(t *testing.T) {
 				}
 				_, err := c.Do(t.Context(), event("e"), mustNotRun(t))
 				if e, _ := errors.AsType[*Error](err); !errors.Is(err, ErrUnavailable) || e.OnUnavailable != FailClosed {
-					t.Errorf("the server is open: %v", err)
+					t.Errorf("Do after an UNPROTECTED response = %v, want ErrUnavailable, failing closed", err)
 				}
-				f.edit = nil
-				for range 2 { // the second refusal finds nothing known any more
-					f.policyAfter(0, serverClosed, connect.NewError(connect.CodePermissionDenied, "no"))
+				f.editReply = nil
+				for range 2 { // the first denial discards the cached policy
+					f.delayPolicy(0, serverClosed, connect.NewError(connect.CodePermissionDenied, "no"))
 					time.Sleep(2 * fakeRefresh)
 				}
-				f.down()
+				f.startOutage()
 				if _, err := c.Do(t.Context(), event("e"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) {
-					t.Errorf("the policy is refused: %v", err)
+					t.Errorf("Do after denied policy fetches = %v, want ErrUnavailable", err)
 				}
-				f.up()
+				f.endOutage()
 			})
 		})
 	}

@@ -25,62 +25,61 @@ const (
 	fakeRetention = 48 * time.Hour
 )
 
-// fake is a server small enough to be read, with faults at every seam. It
-// follows the contract where the SDK depends on it and nowhere else; the real
-// server is met in warifutest.
-type fake struct {
+// fakeServer is a small in-memory claim server, with hooks to inject faults. It implements only
+// the parts of the protocol that the SDK depends on. Package warifutest tests the real server.
+type fakeServer struct {
 	warifuv1connect.UnimplementedClaimServiceHandler
 
-	// before runs ahead of an RPC: an error means that nothing is applied.
-	before func(ctx context.Context, rpc string) error
-	// after runs behind it: an error loses the reply of what was applied.
-	after func(rpc string) error
-	// item fails one item of a batch, unless nil.
-	item func(eventID string) *warifuv1.ItemError
-	// run fails one run that is to be reconciled, unless nil.
-	run func(*warifuv1.ReconcileItem) *warifuv1.ItemError
-	// edit changes a reply on its way.
-	edit func(proto.Message)
-	// policy answers GetPolicy, which clients call behind the claims: the faults
-	// above are not for it. Unless set, everything is closed and granted again.
-	policy func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error)
+	// beforeRPC runs before an RPC is applied. If it returns an error, nothing is applied.
+	beforeRPC func(ctx context.Context, rpc string) error
+	// afterRPC runs after an RPC is applied. If it returns an error, the reply is lost.
+	afterRPC func(rpc string) error
+	// failItem can fail one item of a claim or completion batch.
+	failItem func(eventID string) *warifuv1.ItemError
+	// failReconcileItem can fail one item of a Reconcile request.
+	failReconcileItem func(*warifuv1.ReconcileItem) *warifuv1.ItemError
+	// editReply changes a reply before it is sent.
+	editReply func(proto.Message)
+	// getPolicy handles GetPolicy, which clients call in the background. The hooks above do not
+	// apply to it. By default, every consumer fails closed and regrants an expired lease.
+	getPolicy func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error)
 
 	mu struct {
 		sync.Mutex
-		records  map[string]*fakeRecord
-		fence    int64
-		rpcs     map[string]int      // by method
-		batches  []int               // items of each BatchClaim
-		attempts map[string][]string // attempt IDs by event, one for each claim that came
-		strict   map[string]bool     // events whose last claim said FAIL_CLOSED
-		runs     []*warifuv1.ReconcileItem
-		sent     []int // items of each Reconcile that was answered
-		extends  int
+		records        map[string]*fakeRecord
+		fence          int64
+		rpcs           map[string]int      // by method
+		batchSizes     []int               // size of each BatchClaim request
+		attempts       map[string][]string // attempt IDs by event, one for each claim received
+		failClosed     map[string]bool     // events whose last claim specified FAIL_CLOSED
+		runs           []*warifuv1.ReconcileItem
+		reconcileSizes []int // size of each Reconcile request that was applied
+		extends        int
 	}
 }
 
 type fakeRecord struct {
-	state   warifuv1.State
-	attempt string
-	count   uint32
-	fence   int64
-	until   time.Time
-	hold    bool
-	digest  []byte
-	done    *warifuv1.Completion
+	state      warifuv1.State
+	attempt    string
+	count      uint32
+	fence      int64
+	leaseUntil time.Time
+	hold       bool
+	digest     []byte
+	completion *warifuv1.Completion
 }
 
-func setup(t *testing.T, opts ...Option) (*Client, *fake) {
+func newClientAndFake(t *testing.T, opts ...Option) (*Client, *fakeServer) {
 	t.Helper()
-	return setupAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { return f }, opts...)
+	return newClientAndWrappedFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler { return f }, opts...)
 }
 
-// setupAs has what wrap makes of the fake answer.
-func setupAs(t *testing.T, wrap func(*fake) warifuv1connect.ClaimServiceHandler, opts ...Option) (*Client, *fake) {
+// newClientAndWrappedFake connects a client to the handler that wrap builds around a new fake.
+func newClientAndWrappedFake(t *testing.T, wrap func(*fakeServer) warifuv1connect.ClaimServiceHandler, opts ...Option) (*Client, *fakeServer) {
 	t.Helper()
-	c, f := openAs(t, wrap, opts...)
+	c, f := newUnclosedClientAndFake(t, wrap, opts...)
 	t.Cleanup(func() {
-		f.up() // Close delivers pending completions
+		f.endOutage() // Close delivers pending completions
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
@@ -88,10 +87,10 @@ func setupAs(t *testing.T, wrap func(*fake) warifuv1connect.ClaimServiceHandler,
 	return c, f
 }
 
-// openAs is setupAs for who closes the client by itself.
-func openAs(t *testing.T, wrap func(*fake) warifuv1connect.ClaimServiceHandler, opts ...Option) (*Client, *fake) {
+// newUnclosedClientAndFake leaves closing the client to the test.
+func newUnclosedClientAndFake(t *testing.T, wrap func(*fakeServer) warifuv1connect.ClaimServiceHandler, opts ...Option) (*Client, *fakeServer) {
 	t.Helper()
-	f := &fake{}
+	f := &fakeServer{}
 	f.mu.records, f.mu.rpcs, f.mu.attempts = map[string]*fakeRecord{}, map[string]int{}, map[string][]string{}
 	server := connect.NewServer()
 	warifuv1connect.RegisterClaimServiceHandler(server, wrap(f))
@@ -102,37 +101,37 @@ func openAs(t *testing.T, wrap func(*fake) warifuv1connect.ClaimServiceHandler, 
 	return c, f
 }
 
-// fail sets before while calls are under way.
-func (f *fake) fail(before func(context.Context, string) error) {
+// setBeforeRPC sets the beforeRPC hook, and is safe while calls are in flight.
+func (f *fakeServer) setBeforeRPC(before func(context.Context, string) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.before = before
+	f.beforeRPC = before
 }
 
-func (f *fake) record(id string) *fakeRecord {
+func (f *fakeServer) record(id string) *fakeRecord {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.records[id]
 }
 
-func (f *fake) rpcs(method string) int {
+func (f *fakeServer) rpcCount(method string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.rpcs[method]
 }
 
-func (f *fake) attempts(id string) []string {
+func (f *fakeServer) attemptIDs(id string) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.attempts[id]
 }
 
-// serve wraps every RPC with the faults.
-func serve[T proto.Message](ctx context.Context, f *fake, rpc string, answer func() T) (T, error) {
+// serve counts an RPC and applies it, with the fault hooks around it.
+func serve[T proto.Message](ctx context.Context, f *fakeServer, rpc string, apply func() T) (T, error) {
 	var none T
 	f.mu.Lock()
 	f.mu.rpcs[rpc]++
-	before, after, edit := f.before, f.after, f.edit
+	before, after, edit := f.beforeRPC, f.afterRPC, f.editReply
 	f.mu.Unlock()
 	if before != nil {
 		if err := before(ctx, rpc); err != nil {
@@ -140,7 +139,7 @@ func serve[T proto.Message](ctx context.Context, f *fake, rpc string, answer fun
 		}
 	}
 	f.mu.Lock()
-	reply := answer()
+	reply := apply()
 	f.mu.Unlock()
 	if after != nil {
 		if err := after(rpc); err != nil {
@@ -153,17 +152,17 @@ func serve[T proto.Message](ctx context.Context, f *fake, rpc string, answer fun
 	return reply, nil
 }
 
-func (f *fake) Claim(ctx context.Context, r *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
+func (f *fakeServer) Claim(ctx context.Context, r *warifuv1.ClaimRequest) (*warifuv1.ClaimResponse, error) {
 	return serve(ctx, f, "Claim", func() *warifuv1.ClaimResponse { return f.claim(r) })
 }
 
-func (f *fake) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
+func (f *fakeServer) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	return serve(ctx, f, "BatchClaim", func() *warifuv1.BatchClaimResponse {
-		f.mu.batches = append(f.mu.batches, len(r.GetItems()))
+		f.mu.batchSizes = append(f.mu.batchSizes, len(r.GetItems()))
 		out := &warifuv1.BatchClaimResponse{}
 		for _, item := range r.GetItems() {
-			if f.item != nil {
-				if fault := f.item(item.GetEventId()); fault != nil {
+			if f.failItem != nil {
+				if fault := f.failItem(item.GetEventId()); fault != nil {
 					f.mu.attempts[item.GetEventId()] = append(f.mu.attempts[item.GetEventId()], item.GetAttemptId())
 					out.Results = append(out.Results, &warifuv1.BatchClaimResult{Result: &warifuv1.BatchClaimResult_Error{Error: fault}})
 					continue
@@ -175,13 +174,13 @@ func (f *fake) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*
 	})
 }
 
-func (f *fake) claim(r *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
+func (f *fakeServer) claim(r *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 	id := r.GetEventId()
 	f.mu.attempts[id] = append(f.mu.attempts[id], r.GetAttemptId())
-	if f.mu.strict == nil {
-		f.mu.strict = map[string]bool{}
+	if f.mu.failClosed == nil {
+		f.mu.failClosed = map[string]bool{}
 	}
-	f.mu.strict[id] = r.GetOnUnavailable() == serverClosed
+	f.mu.failClosed[id] = r.GetOnUnavailable() == serverClosed
 	out := &warifuv1.ClaimResponse{
 		Consumer: r.GetConsumer(), EventId: id, Accepted: new(bool), ProtocolVersion: 1,
 		ExpiresAt: timestamppb.New(time.Now().Add(fakeRetention)),
@@ -191,7 +190,7 @@ func (f *fake) claim(r *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 		rec = &fakeRecord{state: warifuv1.State_STATE_RELEASED, digest: firstDigest(r)}
 		f.mu.records[id] = rec
 	}
-	lapsed := rec.state == warifuv1.State_STATE_IN_PROGRESS && !time.Now().Before(rec.until)
+	lapsed := rec.state == warifuv1.State_STATE_IN_PROGRESS && !time.Now().Before(rec.leaseUntil)
 	switch {
 	case !bytes.Equal(rec.digest, firstDigest(r)):
 		out.Decision = warifuv1.Decision_DECISION_MISMATCH
@@ -199,21 +198,21 @@ func (f *fake) claim(r *warifuv1.ClaimRequest) *warifuv1.ClaimResponse {
 		*out.Accepted, out.OwnAttempt = true, rec.attempt == r.GetAttemptId()
 		out.Decision = warifuv1.Decision_DECISION_DUPLICATE
 		out.Result = &warifuv1.StoredResult{
-			Outcome: rec.done.GetOutcome(), Result: rec.done.GetResult(), ContentType: rec.done.GetContentType(),
-			Metadata: rec.done.GetMetadata(), ResultOmitted: rec.done.GetResultOmitted(), CompletedAt: timestamppb.Now(),
+			Outcome: rec.completion.GetOutcome(), Result: rec.completion.GetResult(), ContentType: rec.completion.GetContentType(),
+			Metadata: rec.completion.GetMetadata(), ResultOmitted: rec.completion.GetResultOmitted(), CompletedAt: timestamppb.Now(),
 		}
 	case lapsed && rec.hold:
 		out.Decision = warifuv1.Decision_DECISION_IN_DOUBT
 	case rec.state == warifuv1.State_STATE_IN_PROGRESS && !lapsed && rec.attempt != r.GetAttemptId():
 		out.Decision = warifuv1.Decision_DECISION_IN_PROGRESS
-		out.RetryAfter = durationpb.New(time.Until(rec.until))
+		out.RetryAfter = durationpb.New(time.Until(rec.leaseUntil))
 	default:
 		f.grant(rec, r, out, lapsed)
 	}
 	return out
 }
 
-func (f *fake) grant(rec *fakeRecord, r *warifuv1.ClaimRequest, out *warifuv1.ClaimResponse, lapsed bool) {
+func (f *fakeServer) grant(rec *fakeRecord, r *warifuv1.ClaimRequest, out *warifuv1.ClaimResponse, lapsed bool) {
 	lease := fakeLease
 	if r.GetLease() != nil {
 		lease = r.GetLease().AsDuration()
@@ -227,21 +226,21 @@ func (f *fake) grant(rec *fakeRecord, r *warifuv1.ClaimRequest, out *warifuv1.Cl
 			}
 		}
 		f.mu.fence++
-		rec.fence, rec.attempt, rec.until = f.mu.fence, r.GetAttemptId(), time.Now().Add(lease)
+		rec.fence, rec.attempt, rec.leaseUntil = f.mu.fence, r.GetAttemptId(), time.Now().Add(lease)
 		rec.state, rec.count = warifuv1.State_STATE_IN_PROGRESS, rec.count+1
 	}
 	out.Decision = warifuv1.Decision_DECISION_GRANTED
 	out.Grant = &warifuv1.Grant{
 		Fence: rec.fence, Attempt: rec.count, AttemptId: rec.attempt, Takeover: takeover,
-		LeaseRemaining: durationpb.New(time.Until(rec.until)),
+		LeaseRemaining: durationpb.New(time.Until(rec.leaseUntil)),
 	}
 	if r.GetRecord() != nil {
-		rec.state, rec.done = warifuv1.State_STATE_COMPLETED, r.GetRecord()
+		rec.state, rec.completion = warifuv1.State_STATE_COMPLETED, r.GetRecord()
 		out.Grant.Recorded, *out.Accepted = true, true
 	}
 }
 
-func (f *fake) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
+func (f *fakeServer) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
 	return serve(ctx, f, "BatchComplete", func() *warifuv1.BatchCompleteResponse {
 		out := &warifuv1.BatchCompleteResponse{}
 		for _, item := range r.GetItems() {
@@ -257,9 +256,9 @@ func (f *fake) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteReque
 
 const fakeResultMax = 256 << 10
 
-func (f *fake) refuse(r *warifuv1.CompleteRequest) *warifuv1.ItemError {
-	if f.item != nil {
-		if fault := f.item(r.GetEventId()); fault != nil {
+func (f *fakeServer) refuse(r *warifuv1.CompleteRequest) *warifuv1.ItemError {
+	if f.failItem != nil {
+		if fault := f.failItem(r.GetEventId()); fault != nil {
 			return fault
 		}
 	}
@@ -271,7 +270,7 @@ func (f *fake) refuse(r *warifuv1.CompleteRequest) *warifuv1.ItemError {
 	return nil
 }
 
-func (f *fake) complete(r *warifuv1.CompleteRequest) *warifuv1.CompleteResponse {
+func (f *fakeServer) complete(r *warifuv1.CompleteRequest) *warifuv1.CompleteResponse {
 	out := &warifuv1.CompleteResponse{
 		Consumer: r.GetConsumer(), EventId: r.GetEventId(), Accepted: new(bool), ProtocolVersion: 1,
 		ExpiresAt: timestamppb.New(time.Now().Add(fakeRetention)),
@@ -280,17 +279,17 @@ func (f *fake) complete(r *warifuv1.CompleteRequest) *warifuv1.CompleteResponse 
 	switch {
 	case rec == nil || rec.attempt != r.GetAttemptId() || rec.fence != r.GetFence():
 		out.Status = warifuv1.Status_STATUS_STALE
-	case rec.state == warifuv1.State_STATE_COMPLETED && !proto.Equal(rec.done, r.GetCompletion()):
+	case rec.state == warifuv1.State_STATE_COMPLETED && !proto.Equal(rec.completion, r.GetCompletion()):
 		out.Status = warifuv1.Status_STATUS_RESULT_CONFLICT
 	default:
-		rec.state, rec.done = warifuv1.State_STATE_COMPLETED, proto.CloneOf(r.GetCompletion())
+		rec.state, rec.completion = warifuv1.State_STATE_COMPLETED, proto.CloneOf(r.GetCompletion())
 		out.Status, *out.Accepted = warifuv1.Status_STATUS_OK, true
 	}
 	out.State = rec.stateOf()
 	return out
 }
 
-func (f *fake) Extend(ctx context.Context, r *warifuv1.ExtendRequest) (*warifuv1.ExtendResponse, error) {
+func (f *fakeServer) Extend(ctx context.Context, r *warifuv1.ExtendRequest) (*warifuv1.ExtendResponse, error) {
 	return serve(ctx, f, "Extend", func() *warifuv1.ExtendResponse {
 		out := &warifuv1.ExtendResponse{ProtocolVersion: 1}
 		for _, item := range r.GetItems() {
@@ -301,25 +300,25 @@ func (f *fake) Extend(ctx context.Context, r *warifuv1.ExtendRequest) (*warifuv1
 	})
 }
 
-func (f *fake) extend(r *warifuv1.ExtendItem) *warifuv1.ExtendAnswer {
+func (f *fakeServer) extend(r *warifuv1.ExtendItem) *warifuv1.ExtendAnswer {
 	out := &warifuv1.ExtendAnswer{Consumer: r.GetConsumer(), EventId: r.GetEventId(), Status: warifuv1.Status_STATUS_STALE}
 	rec := f.mu.records[r.GetEventId()]
 	out.State = rec.stateOf()
-	if rec == nil || rec.fence != r.GetFence() || rec.state != warifuv1.State_STATE_IN_PROGRESS || !time.Now().Before(rec.until) {
+	if rec == nil || rec.fence != r.GetFence() || rec.state != warifuv1.State_STATE_IN_PROGRESS || !time.Now().Before(rec.leaseUntil) {
 		return out
 	}
 	lease := fakeLease
 	if r.GetLease() != nil {
 		lease = r.GetLease().AsDuration()
 	}
-	if until := time.Now().Add(lease); until.After(rec.until) {
-		rec.until = until
+	if until := time.Now().Add(lease); until.After(rec.leaseUntil) {
+		rec.leaseUntil = until
 	}
-	out.Status, out.LeaseRemaining = warifuv1.Status_STATUS_OK, durationpb.New(time.Until(rec.until))
+	out.Status, out.LeaseRemaining = warifuv1.Status_STATUS_OK, durationpb.New(time.Until(rec.leaseUntil))
 	return out
 }
 
-func (f *fake) Release(ctx context.Context, r *warifuv1.ReleaseRequest) (*warifuv1.ReleaseResponse, error) {
+func (f *fakeServer) Release(ctx context.Context, r *warifuv1.ReleaseRequest) (*warifuv1.ReleaseResponse, error) {
 	return serve(ctx, f, "Release", func() *warifuv1.ReleaseResponse {
 		out := &warifuv1.ReleaseResponse{Consumer: r.GetConsumer(), EventId: r.GetEventId(), ProtocolVersion: 1, Status: warifuv1.Status_STATUS_STALE}
 		rec := f.mu.records[r.GetEventId()]
@@ -331,9 +330,9 @@ func (f *fake) Release(ctx context.Context, r *warifuv1.ReleaseRequest) (*warifu
 	})
 }
 
-func (f *fake) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest) (*warifuv1.ReconcileResponse, error) {
+func (f *fakeServer) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest) (*warifuv1.ReconcileResponse, error) {
 	return serve(ctx, f, "Reconcile", func() *warifuv1.ReconcileResponse {
-		f.mu.sent = append(f.mu.sent, len(r.GetItems()))
+		f.mu.reconcileSizes = append(f.mu.reconcileSizes, len(r.GetItems()))
 		out := &warifuv1.ReconcileResponse{ProtocolVersion: 1}
 		for _, item := range r.GetItems() {
 			if fault := f.refuseRun(item); fault != nil {
@@ -346,17 +345,17 @@ func (f *fake) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest) (*wa
 	})
 }
 
-func (f *fake) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
+func (f *fakeServer) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
 	if r.GetEvidence() == warifuv1.Evidence_EVIDENCE_NOT_STARTED { // like a server that predates abandoning
 		return &warifuv1.ItemError{Code: "invalid_argument", Info: &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_INVALID_FIELD, Field: "ran_at"}}
 	}
-	if f.run == nil {
+	if f.failReconcileItem == nil {
 		return nil
 	}
-	return f.run(r)
+	return f.failReconcileItem(r)
 }
 
-func (f *fake) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
+func (f *fakeServer) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 	f.mu.runs = append(f.mu.runs, proto.CloneOf(r))
 	rec, ran := f.mu.records[r.GetEventId()], r.GetEvidence() == warifuv1.Evidence_EVIDENCE_RAN
 	out := &warifuv1.ReconcileAnswer{Consumer: r.GetConsumer(), EventId: r.GetEventId(), AttemptId: r.GetAttemptId()}
@@ -365,7 +364,7 @@ func (f *fake) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 		out.Settlement = warifuv1.Settlement_SETTLEMENT_UNKNOWN_RUN
 	case rec == nil:
 		out.Settlement = warifuv1.Settlement_SETTLEMENT_RECORDED
-		rec = &fakeRecord{state: warifuv1.State_STATE_COMPLETED, attempt: r.GetAttemptId(), done: r.GetCompletion()}
+		rec = &fakeRecord{state: warifuv1.State_STATE_COMPLETED, attempt: r.GetAttemptId(), completion: r.GetCompletion()}
 		if len(r.GetDigests()) > 0 {
 			rec.digest = r.GetDigests()[0].GetValue()
 		}
@@ -374,7 +373,7 @@ func (f *fake) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 		out.Settlement = warifuv1.Settlement_SETTLEMENT_UNCHANGED
 	case rec.attempt == r.GetAttemptId() && ran:
 		out.Settlement = warifuv1.Settlement_SETTLEMENT_COMPLETED
-		rec.state, rec.done = warifuv1.State_STATE_COMPLETED, r.GetCompletion()
+		rec.state, rec.completion = warifuv1.State_STATE_COMPLETED, r.GetCompletion()
 	case rec.state == warifuv1.State_STATE_COMPLETED:
 		out.Settlement, out.FindingId = warifuv1.Settlement_SETTLEMENT_RAN_TWICE, "finding-1"
 	default:
@@ -384,14 +383,14 @@ func (f *fake) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 	return out
 }
 
-// reconciled are the runs that were reconciled, in order.
-func (f *fake) reconciled() []*warifuv1.ReconcileItem {
+// reconciled returns the Reconcile items that the fake has applied, in order.
+func (f *fakeServer) reconciled() []*warifuv1.ReconcileItem {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.mu.runs)
 }
 
-func (f *fake) Lookup(ctx context.Context, r *warifuv1.LookupRequest) (*warifuv1.LookupResponse, error) {
+func (f *fakeServer) Lookup(ctx context.Context, r *warifuv1.LookupRequest) (*warifuv1.LookupResponse, error) {
 	return serve(ctx, f, "Lookup", func() *warifuv1.LookupResponse {
 		rec := f.mu.records[r.GetEventId()]
 		out := &warifuv1.LookupResponse{ProtocolVersion: 1, Record: &warifuv1.ClaimRecord{
@@ -399,23 +398,23 @@ func (f *fake) Lookup(ctx context.Context, r *warifuv1.LookupRequest) (*warifuv1
 		}}
 		if rec != nil {
 			out.Record.Fence, out.Record.AttemptId = rec.fence, rec.attempt
-			if rec.done != nil {
-				out.Record.Result = &warifuv1.StoredResult{Outcome: rec.done.GetOutcome(), Result: rec.done.GetResult()}
+			if rec.completion != nil {
+				out.Record.Result = &warifuv1.StoredResult{Outcome: rec.completion.GetOutcome(), Result: rec.completion.GetResult()}
 			}
 		}
 		return out
 	})
 }
 
-func (f *fake) GetPolicy(ctx context.Context, r *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
+func (f *fakeServer) GetPolicy(ctx context.Context, r *warifuv1.GetPolicyRequest) (*warifuv1.GetPolicyResponse, error) {
 	f.mu.Lock()
 	f.mu.rpcs["GetPolicy"]++
-	answer := f.policy
+	getPolicy := f.getPolicy
 	f.mu.Unlock()
-	if answer == nil {
+	if getPolicy == nil {
 		return policyOf(r.GetConsumer(), "1", warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED), nil
 	}
-	return answer(ctx, r.GetConsumer())
+	return getPolicy(ctx, r.GetConsumer())
 }
 
 const fakeRefresh = 20 * time.Second
@@ -434,7 +433,7 @@ func (r *fakeRecord) stateOf() warifuv1.State {
 	return r.state
 }
 
-// rpcError is an error as the server makes it.
+// rpcError builds an error in the server's format.
 func rpcError(t *testing.T, code connect.Code, info *warifuv1.ErrorInfo) error {
 	t.Helper()
 	detail, err := connectproto.NewErrorDetail(info)
@@ -444,7 +443,7 @@ func rpcError(t *testing.T, code connect.Code, info *warifuv1.ErrorInfo) error {
 	return connect.NewError(code, "told by the server").WithDetail(detail)
 }
 
-func unavailable(t *testing.T, notApplied bool) error {
+func storeUnavailableError(t *testing.T, notApplied bool) error {
 	t.Helper()
 	return rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
 		Reason: warifuv1.Reason_REASON_STORE_UNAVAILABLE, NotApplied: notApplied, RequestId: "req-1",
@@ -453,7 +452,7 @@ func unavailable(t *testing.T, notApplied bool) error {
 
 func event(id string) Event { return Event{Consumer: "billing", ID: id} }
 
-func digested(id, content string) Event {
+func eventWithDigest(id, content string) Event {
 	sum := sha256.Sum256([]byte(content))
 	return Event{Consumer: "billing", ID: id, Digests: []Digest{{Scheme: "sha256/test.v1", Value: sum[:]}}}
 }

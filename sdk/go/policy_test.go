@@ -20,17 +20,17 @@ const (
 	serverClosed = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 )
 
-// A client may be stricter than the consumer's policy, never looser.
-func TestEffectiveFailurePolicy(t *testing.T) {
+// As the consumer's policy, AsDeclared means that the client has not fetched one.
+func TestClientMayBeStricterThanThePolicyButNeverLooser(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ client, consumer, want FailurePolicy }{
-		{AsDeclared, AsDeclared, FailClosed}, // nobody said anything
+		{AsDeclared, AsDeclared, FailClosed}, // the default
 		{AsDeclared, FailClosed, FailClosed},
 		{AsDeclared, FailOpen, FailOpen},
 		{FailClosed, AsDeclared, FailClosed},
 		{FailClosed, FailClosed, FailClosed},
 		{FailClosed, FailOpen, FailClosed},
-		{FailOpen, AsDeclared, FailOpen}, // what is compiled in holds
+		{FailOpen, AsDeclared, FailOpen}, // the client's option applies
 		{FailOpen, FailClosed, FailClosed},
 		{FailOpen, FailOpen, FailOpen},
 	} {
@@ -40,24 +40,23 @@ func TestEffectiveFailurePolicy(t *testing.T) {
 	}
 }
 
-// answers makes the fake answer GetPolicy as the test says.
-func (f *fake) answers(policy func(context.Context, string) (*warifuv1.GetPolicyResponse, error)) {
+func (f *fakeServer) setGetPolicy(policy func(context.Context, string) (*warifuv1.GetPolicyResponse, error)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.policy = policy
+	f.getPolicy = policy
 }
 
-func (f *fake) declare(version string, on warifuv1.OnUnavailable) {
-	f.answers(func(_ context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
+func (f *fakeServer) setPolicy(version string, on warifuv1.OnUnavailable) {
+	f.setGetPolicy(func(_ context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
 		return policyOf(consumer, version, on), nil
 	})
 }
 
-func (f *fake) unaskable(err error) {
-	f.answers(func(context.Context, string) (*warifuv1.GetPolicyResponse, error) { return nil, err })
+func (f *fakeServer) failGetPolicy(err error) {
+	f.setGetPolicy(func(context.Context, string) (*warifuv1.GetPolicyResponse, error) { return nil, err })
 }
 
-func policyIn(t *testing.T, c *Client) Policy {
+func fetchPolicy(t *testing.T, c *Client) Policy {
 	t.Helper()
 	p, err := c.Policy(t.Context(), "billing")
 	if err != nil {
@@ -69,146 +68,144 @@ func policyIn(t *testing.T, c *Client) Policy {
 func TestPolicyIsRefreshed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.declare("1", serverOpen)
-		if p := policyIn(t, c); p.Version != "1" || p.OnUnavailable != FailOpen || p.Hold || p.Consumer != "billing" {
-			t.Errorf("%+v", p)
+		c, f := newClientAndFake(t)
+		f.setPolicy("1", serverOpen)
+		if p := fetchPolicy(t, c); p.Version != "1" || p.OnUnavailable != FailOpen || p.Hold || p.Consumer != "billing" {
+			t.Errorf("policy = %+v, want version 1 for billing, failing open, without Hold", p)
 		}
 		for n := 2; n < 30; n++ {
 			version := strconv.Itoa(n)
-			f.declare(version, serverClosed)
+			f.setPolicy(version, serverClosed)
 			time.Sleep(fakeRefresh)
 			synctest.Wait()
-			if p := policyIn(t, c); p.Version != version || p.OnUnavailable != FailClosed {
-				t.Fatalf("%s after the change to %s: %+v", fakeRefresh, version, p)
+			if p := fetchPolicy(t, c); p.Version != version || p.OnUnavailable != FailClosed {
+				t.Fatalf("%s after the change to version %s, the policy is %+v; want that version, failing closed", fakeRefresh, version, p)
 			}
 		}
-		if got, most := f.rpcs("GetPolicy"), 28*2+1; got > most {
-			t.Errorf("asked %d times, want at most %d", got, most)
+		if got, most := f.rpcCount("GetPolicy"), 28*2+1; got > most {
+			t.Errorf("%d fetches, want at most %d", got, most)
 		}
 	})
 }
 
-func TestPolicyWhileTheServerCannotBeAsked(t *testing.T) {
+func TestCachedPolicySurvivesAnOutageButNotADenial(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
 		err    error
-		known  bool // a policy was learned before
+		known  bool // a FAIL_OPEN policy was fetched before the errors began
 		client FailurePolicy
 		want   FailurePolicy
-		keeps  bool // the policy that was learned
+		keeps  bool // the client keeps that policy
 	}{
-		{"never learned", unavailable(t, true), false, AsDeclared, FailClosed, false},
-		{"never learned, compiled in", unavailable(t, true), false, FailOpen, FailOpen, false},
-		{"last known", unavailable(t, true), true, AsDeclared, FailOpen, true},
-		{"last known, stricter client", unavailable(t, true), true, FailClosed, FailClosed, true},
+		{"never fetched", storeUnavailableError(t, true), false, AsDeclared, FailClosed, false},
+		{"never fetched, fail-open client", storeUnavailableError(t, true), false, FailOpen, FailOpen, false},
+		{"last known", storeUnavailableError(t, true), true, AsDeclared, FailOpen, true},
+		{"last known, stricter client", storeUnavailableError(t, true), true, FailClosed, FailClosed, true},
 		{"an older server", connect.NewError(connect.CodeUnimplemented, ""), false, AsDeclared, FailClosed, false},
-		{"the server says no", connect.NewError(connect.CodePermissionDenied, ""), true, AsDeclared, FailClosed, false},
+		{"permission denied", connect.NewError(connect.CodePermissionDenied, ""), true, AsDeclared, FailClosed, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t, WithFailurePolicy(tt.client), WithRetry(RetryPolicy{Tries: 1}))
-				f.declare("1", serverOpen)
+				c, f := newClientAndFake(t, WithFailurePolicy(tt.client), WithRetry(RetryPolicy{Tries: 1}))
+				f.setPolicy("1", serverOpen)
 				if tt.known {
-					policyIn(t, c)
+					fetchPolicy(t, c)
 				}
-				f.unaskable(tt.err)
-				f.fail(func(context.Context, string) error { return unavailable(t, true) })
+				f.failGetPolicy(tt.err)
+				f.setBeforeRPC(func(context.Context, string) error { return storeUnavailableError(t, true) })
 				time.Sleep(time.Minute)
 				p, err := c.Policy(t.Context(), "billing")
 				if p.OnUnavailable != tt.want || (p.Version == "1") != tt.keeps || (err == nil) != tt.keeps || p.Hold == tt.keeps || p.Consumer != "billing" {
-					t.Errorf("%+v, %v", p, err)
+					t.Errorf("Policy = %+v, %v; want %s, from the cached policy = %t (else Hold and an error)", p, err, tt.want, tt.keeps)
 				}
-				answer, err := c.Claim(t.Context(), event("e"))
+				claim, err := c.Claim(t.Context(), event("e"))
 				e, ok := errors.AsType[*Error](err)
 				if closed := ok && errors.Is(err, ErrUnavailable) && e.OnUnavailable == FailClosed; closed != (tt.want == FailClosed) {
-					t.Errorf("claim: %#v", err)
+					t.Errorf("Claim error = %#v, want the behavior of %s", err, tt.want)
 				}
-				if open := err == nil && answer.Decision == Unprotected; open != (tt.want == FailOpen) {
-					t.Errorf("claim: %+v", answer)
+				if open := err == nil && claim.Decision == Unprotected; open != (tt.want == FailOpen) {
+					t.Errorf("Claim = %+v, want the behavior of %s", claim, tt.want)
 				}
-				f.fail(nil) // so that it can be reconciled
-				// Asked again, neither rarely nor all the time.
-				before := f.rpcs("GetPolicy")
+				f.setBeforeRPC(nil) // so that it can be reconciled
+				// The client keeps fetching at about the default interval.
+				before := f.rpcCount("GetPolicy")
 				time.Sleep(10 * refreshDefault)
-				if got := f.rpcs("GetPolicy") - before; got < 10 || got > 20 {
-					t.Errorf("asked %d times in %s", got, 10*refreshDefault)
+				if got := f.rpcCount("GetPolicy") - before; got < 10 || got > 20 {
+					t.Errorf("%d fetches in %s, want 10 to 20", got, 10*refreshDefault)
 				}
-				f.declare("2", serverOpen)
+				f.setPolicy("2", serverOpen)
 				time.Sleep(refreshDefault)
 				synctest.Wait()
-				if p := policyIn(t, c); p.Version != "2" {
-					t.Errorf("when it could be asked again: %+v", p)
+				if p := fetchPolicy(t, c); p.Version != "2" {
+					t.Errorf("policy after the recovery = %+v, want version 2", p)
 				}
 			})
 		})
 	}
 }
 
-// A claim does not wait for a policy, only who asks for it does, and all of them
-// for the same question.
+// Only Policy calls wait for the fetch, and concurrent ones share it.
 func TestClaimsDoNotWaitForPolicies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.answers(func(ctx context.Context, _ string) (*warifuv1.GetPolicyResponse, error) {
+		c, f := newClientAndFake(t)
+		f.setGetPolicy(func(ctx context.Context, _ string) (*warifuv1.GetPolicyResponse, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		began := time.Now()
+		start := time.Now()
 		for i := range 100 {
 			if _, err := c.Claim(t.Context(), event(strconv.Itoa(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if d := time.Since(began); d != 0 {
-			t.Errorf("claims waited %s", d)
+		if d := time.Since(start); d != 0 {
+			t.Errorf("the claims waited %s, want 0", d)
 		}
 		errs := make(chan error)
 		for range 10 {
-			go func() { errs <- second(c.Policy(t.Context(), "billing")) }()
+			go func() { errs <- errOf(c.Policy(t.Context(), "billing")) }()
 		}
 		for range 10 {
 			if err := <-errs; !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
-				t.Errorf("error: %v", err)
+				t.Errorf("Policy = %v, want ErrUnavailable with a known outcome", err)
 			}
 		}
-		if d := time.Since(began); d != timeoutDefault || f.rpcs("GetPolicy") != 1 {
-			t.Errorf("ten waited %s for %d questions", d, f.rpcs("GetPolicy"))
+		if d := time.Since(start); d != timeoutDefault || f.rpcCount("GetPolicy") != 1 {
+			t.Errorf("ten Policy calls waited %s for %d fetches, want one timeout and 1 fetch", d, f.rpcCount("GetPolicy"))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := c.Policy(ctx, "another"); !errors.Is(err, context.Canceled) {
-			t.Errorf("who does not wait: %v", err)
+			t.Errorf("Policy with a canceled context = %v, want context.Canceled", err)
 		}
 	})
 }
 
-// A policy that is at hand is had by whoever asks, in a hurry or not.
-func TestKnownPolicyNeedsNoTime(t *testing.T) {
+func TestCachedPolicyIsReturnedEvenWithACanceledContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.declare("1", serverOpen)
-		policyIn(t, c)
+		c, f := newClientAndFake(t)
+		f.setPolicy("1", serverOpen)
+		fetchPolicy(t, c)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		for range 50 { // a select would choose by chance
+		for range 50 { // a select on the context would fail at random
 			if p, err := c.Policy(ctx, "billing"); err != nil || p.OnUnavailable != FailOpen {
-				t.Fatalf("%+v, %v", p, err)
+				t.Fatalf("Policy = %+v, %v; want the cached policy", p, err)
 			}
 		}
 	})
 }
 
-func TestPoliciesAreBoundedAndForgotten(t *testing.T) {
+func TestPolicyCacheIsBoundedAndEvictsIdleConsumers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		const refresh = 10 * time.Minute
-		f.answers(func(_ context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
+		f.setGetPolicy(func(_ context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
 			r := policyOf(consumer, "1", serverOpen)
 			r.RefreshAfter = durationpb.New(refresh)
 			return r, nil
@@ -220,17 +217,17 @@ func TestPoliciesAreBoundedAndForgotten(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if got := f.rpcs("GetPolicy"); got != consumersMax {
-			t.Errorf("asked for %d consumers, want %d", got, consumersMax)
+		if got := f.rpcCount("GetPolicy"); got != consumersMax {
+			t.Errorf("fetched policies of %d consumers, want %d", got, consumersMax)
 		}
-		late := "c" + strconv.Itoa(consumersMax+1)
-		if got := c.policies.current(c.policies.use(late)).OnUnavailable; got != FailClosed {
-			t.Errorf("one too many: %s", got)
+		uncached := "c" + strconv.Itoa(consumersMax+1)
+		if got := c.policies.current(c.policies.use(uncached)).OnUnavailable; got != FailClosed {
+			t.Errorf("consumer beyond the limit: policy %s, want FailClosed", got)
 		}
-		if p, err := c.Policy(t.Context(), late); err != nil || p.OnUnavailable != FailOpen || f.rpcs("GetPolicy") != consumersMax+1 {
-			t.Errorf("one too many, asked for: %+v, %v", p, err)
+		if p, err := c.Policy(t.Context(), uncached); err != nil || p.OnUnavailable != FailOpen || f.rpcCount("GetPolicy") != consumersMax+1 {
+			t.Errorf("consumer beyond the limit: Policy = %+v, %v; want FailOpen from one direct fetch", p, err)
 		}
-		// One stays in use. That a policy is unused is noticed when it is asked for.
+		// One consumer stays in use. The others are evicted when their next refresh is due.
 		for range 7 {
 			time.Sleep(policyIdle / 4)
 			if _, err := c.Claim(t.Context(), Event{Consumer: "c0", ID: "e"}); err != nil {
@@ -238,21 +235,21 @@ func TestPoliciesAreBoundedAndForgotten(t *testing.T) {
 			}
 		}
 		if got := len(*c.policies.entries.Load()); got != 1 {
-			t.Errorf("%d consumers are remembered, want 1", got)
+			t.Errorf("%d consumers are cached, want 1", got)
 		}
-		before := f.rpcs("GetPolicy")
+		before := f.rpcCount("GetPolicy")
 		time.Sleep(refresh)
-		if got := f.rpcs("GetPolicy") - before; got < 1 || got > 2 {
-			t.Errorf("%d questions for one consumer in %s", got, refresh)
+		if got := f.rpcCount("GetPolicy") - before; got < 1 || got > 2 {
+			t.Errorf("%d fetches in %s, want 1 or 2 for the remaining consumer", got, refresh)
 		}
 	})
 }
 
-func TestCloseEndsTheQuestionsForPolicies(t *testing.T) {
+func TestCloseCancelsPolicyFetches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		f.answers(func(ctx context.Context, _ string) (*warifuv1.GetPolicyResponse, error) {
+		c, f := newClientAndFake(t)
+		f.setGetPolicy(func(ctx context.Context, _ string) (*warifuv1.GetPolicyResponse, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
@@ -260,20 +257,21 @@ func TestCloseEndsTheQuestionsForPolicies(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		began := time.Now()
+		start := time.Now()
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
-		if d := time.Since(began); d != 0 {
-			t.Errorf("Close waited %s for an answer nobody needs", d)
+		if d := time.Since(start); d != 0 {
+			t.Errorf("Close waited %s for a policy fetch, want 0", d)
 		}
 		if p, err := c.Policy(t.Context(), "billing"); !errors.Is(err, ErrClosed) || p.OnUnavailable != FailClosed {
-			t.Errorf("%+v, %v", p, err)
+			t.Errorf("Policy after Close = %+v, %v; want FailClosed and ErrClosed", p, err)
 		}
 	})
 }
 
-func TestReadPolicy(t *testing.T) {
+// Unknown enum values are read as the safe choices: fail closed and Hold.
+func TestPolicyReplyIsValidatedAndItsRefreshIntervalClamped(t *testing.T) {
 	t.Parallel()
 	full := func() *warifuv1.GetPolicyResponse {
 		r := policyOf("billing", "v", serverOpen)
@@ -291,12 +289,12 @@ func TestReadPolicy(t *testing.T) {
 		Labels: []string{"loadtest", "team-a"},
 	}
 	if got, after, err := readPolicy("billing", full()); err != nil || !reflect.DeepEqual(got, want) || after != fakeRefresh {
-		t.Errorf("%+v, %s, %v", got, after, err)
+		t.Errorf("readPolicy = %+v, %s, %v; want %+v, %s", got, after, err, want, fakeRefresh)
 	}
 	for name, tt := range map[string]struct {
 		edit    func(*warifuv1.GetPolicyResponse)
-		trusted bool
-		after   time.Duration
+		valid   bool
+		refresh time.Duration
 	}{
 		"another version":      {func(r *warifuv1.GetPolicyResponse) { r.ProtocolVersion = 2 }, false, 0},
 		"another consumer":     {func(r *warifuv1.GetPolicyResponse) { r.Consumer = "b" }, false, 0},
@@ -311,25 +309,24 @@ func TestReadPolicy(t *testing.T) {
 		r := full()
 		tt.edit(r)
 		got, after, err := readPolicy("billing", r)
-		if (err == nil) != tt.trusted || after != tt.after || err != nil && !errors.Is(err, ErrReply) {
-			t.Errorf("%s: %s, %v", name, after, err)
+		if (err == nil) != tt.valid || after != tt.refresh || err != nil && !errors.Is(err, ErrReply) {
+			t.Errorf("%s: refresh %s, error %v; want %s and valid = %t (else ErrReply)", name, after, err, tt.refresh, tt.valid)
 		}
-		if tt.trusted && (!got.Hold || (got.OnUnavailable == FailOpen) != (r.GetPolicy().GetOnUnavailable() == serverOpen)) {
-			t.Errorf("%s: %+v", name, got)
+		if tt.valid && (!got.Hold || (got.OnUnavailable == FailOpen) != (r.GetPolicy().GetOnUnavailable() == serverOpen)) {
+			t.Errorf("%s: policy = %+v, want Hold, and FailOpen only if the reply specifies it", name, got)
 		}
 	}
 }
 
-// TestRestoredIsARefusal: a store that says what it has forgotten was asked. Nothing
-// runs unprotected for it.
-func TestRestoredIsARefusal(t *testing.T) {
+// RESTORED means that the store has lost records. That is a refusal, although its code is Unavailable.
+func TestRestoredStoreErrorDoesNotFailOpen(t *testing.T) {
 	t.Parallel()
-	c, f := setup(t, WithFailurePolicy(FailOpen), WithRetry(RetryPolicy{Tries: 1}))
-	f.fail(func(context.Context, string) error {
+	c, f := newClientAndFake(t, WithFailurePolicy(FailOpen), WithRetry(RetryPolicy{Tries: 1}))
+	f.setBeforeRPC(func(context.Context, string) error {
 		return rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_RESTORED, NotApplied: true})
 	})
 	_, err := c.Claim(t.Context(), event("e"))
 	if e, ok := errors.AsType[*Error](err); !ok || !errors.Is(err, ErrUnavailable) || e.OnUnavailable != FailClosed {
-		t.Errorf("%#v", err)
+		t.Errorf("Claim = %#v, want ErrUnavailable, failing closed", err)
 	}
 }

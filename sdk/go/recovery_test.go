@@ -16,8 +16,8 @@ const recoveryLease, recoveryDelay = 30 * time.Second, time.Minute
 
 var errProvider = errors.New("the provider failed")
 
-// payment is an event whose first attempt ended without an outcome.
-type payment struct {
+// paymentTest simulates a payment provider, and an event whose first attempt ended without an outcome.
+type paymentTest struct {
 	*testing.T
 	server           *warifutest.Server
 	client           *warifu.Client
@@ -27,10 +27,10 @@ type payment struct {
 	charges, lookups int
 	chargeErr        error
 	lookupErr        error
-	duringLookup     func() // runs once, after the provider has answered
+	duringLookup     func() // runs once, after the lookup has read the provider's state
 }
 
-func (p *payment) lookup(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
+func (p *paymentTest) lookup(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
 	p.lookups++
 	found := p.charges > 0
 	if during := p.duringLookup; during != nil {
@@ -40,7 +40,9 @@ func (p *payment) lookup(context.Context, warifu.Doubt) (warifu.Completion, bool
 	return p.receipt, found, p.lookupErr
 }
 
-func (p *payment) deliver(wantErr error, wantCharges int, wantState warifu.State) warifu.Result {
+// deliver calls Do, and checks its error, the total number of charges and the record's state.
+// StateUnknown skips the last check.
+func (p *paymentTest) deliver(wantErr error, wantCharges int, wantState warifu.State) warifu.Result {
 	p.Helper()
 	result, err := p.client.Do(p.Context(), p.event, func(context.Context, warifu.Grant) (warifu.Completion, error) {
 		p.charges++
@@ -57,32 +59,34 @@ func (p *payment) deliver(wantErr error, wantCharges int, wantState warifu.State
 	return result
 }
 
-func TestRecovery(t *testing.T) {
+// WithRecovery asks the provider what became of an event in doubt. If the lookup finds the charge,
+// its result is stored. Otherwise the handler runs again.
+func TestRecoveryLookupResolvesDoubtWithoutChargingTwice(t *testing.T) {
 	const completed, inDoubt = warifu.StateCompleted, warifu.StateInDoubt
-	for name, test := range map[string]func(p *payment){
-		"found": func(p *payment) {
+	for name, test := range map[string]func(p *paymentTest){
+		"found": func(p *paymentTest) {
 			p.charges = 1
 			for range 2 {
 				if r := p.deliver(nil, 1, completed); !r.Accepted || !r.Replayed || r.Applied || string(r.Body) != "paid" || p.lookups != 1 {
-					p.Errorf("%+v after %d lookups", r, p.lookups)
+					p.Errorf("result = %+v after %d lookups, want a replay of the receipt after 1", r, p.lookups)
 				}
 			}
 		},
-		"found a rejection": func(p *payment) {
+		"found a rejection": func(p *paymentTest) {
 			p.charges, p.receipt.Outcome = 1, warifu.Rejected
 			p.deliver(warifu.ErrRejected, 1, completed)
 		},
-		"found a large result": func(p *payment) {
+		"found a large result": func(p *paymentTest) {
 			p.charges, p.receipt.Body = 1, make([]byte, 300<<10)
 			if r := p.deliver(nil, 1, completed); r.Omitted != warifu.TooLarge {
-				p.Errorf("omitted: %s", r.Omitted)
+				p.Errorf("omitted = %s, want TooLarge", r.Omitted)
 			}
 		},
-		"found an invalid result": func(p *payment) {
+		"found an invalid result": func(p *paymentTest) {
 			p.charges, p.receipt.ContentType = 1, "\n"
 			p.deliver(nil, 1, completed)
 		},
-		"a failed lookup changes nothing": func(p *payment) {
+		"a failed lookup changes nothing": func(p *paymentTest) {
 			p.lookupErr = warifu.Retryable(errProvider)
 			p.deliver(warifu.ErrInDoubt, 0, inDoubt)
 			if p.lookupErr = nil; p.server.Lookup("pay", "a").Fence != p.first.Fence {
@@ -90,22 +94,22 @@ func TestRecovery(t *testing.T) {
 			}
 			p.deliver(nil, 1, completed)
 		},
-		"a failed rerun waits for the delay": func(p *payment) {
+		"a failed rerun waits for the delay": func(p *paymentTest) {
 			p.chargeErr = errProvider
 			p.deliver(errProvider, 1, warifu.StateInProgress)
 			p.server.Clock.Advance(recoveryLease + recoveryDelay - time.Microsecond)
 			p.deliver(warifu.ErrInProgress, 1, inDoubt)
 			if c, err := p.client.Claim(p.Context(), p.event); c.Decision != warifu.InDoubt {
-				p.Errorf("a claim without recovery got %s, %v", c.Decision, err)
+				p.Errorf("a claim without recovery got %s, %v; want InDoubt", c.Decision, err)
 			}
 			p.server.Clock.Advance(time.Microsecond)
 			p.deliver(nil, 1, completed)
 		},
-		"another successor finishes": func(p *payment) {
+		"another successor finishes": func(p *paymentTest) {
 			p.duringLookup = func() { p.deliver(nil, 1, completed) }
 			p.deliver(nil, 1, completed)
 		},
-		"another successor charges and dies": func(p *payment) {
+		"another successor charges and dies": func(p *paymentTest) {
 			p.chargeErr, p.duringLookup = errProvider, func() {
 				p.deliver(errProvider, 1, warifu.StateInProgress)
 				p.server.Clock.Advance(time.Hour)
@@ -113,27 +117,27 @@ func TestRecovery(t *testing.T) {
 			p.deliver(warifu.ErrInDoubt, 1, inDoubt)
 			p.deliver(nil, 1, completed)
 		},
-		"a late completion wins": func(p *payment) {
+		"a late completion wins": func(p *paymentTest) {
 			p.duringLookup = func() { _ = p.client.Complete(p.Context(), p.first, p.receipt) }
 			p.deliver(nil, 0, completed)
 		},
-		"an operator resolves": func(p *payment) {
+		"an operator resolves": func(p *paymentTest) {
 			p.duringLookup = func() { p.server.ResolveDone("pay", "a", p.receipt) }
 			p.deliver(nil, 0, completed)
 		},
-		"an operator overlooks the charge": func(p *payment) {
+		"an operator overlooks the charge": func(p *paymentTest) {
 			p.charges, p.duringLookup = 1, func() { p.server.ResolveRetry("pay", "a") }
 			p.deliver(nil, 1, completed)
 		},
-		"lost grant": func(p *payment) {
+		"lost grant": func(p *paymentTest) {
 			p.duringLookup = func() { p.server.LoseReplies(1, warifutest.CallClaim) }
 			p.deliver(nil, 1, completed)
 		},
-		"lost confirmation": func(p *payment) {
+		"lost confirmation": func(p *paymentTest) {
 			p.charges, p.duringLookup = 1, func() { p.server.LoseReplies(1, warifutest.CallClaim) }
 			p.deliver(nil, 1, completed)
 		},
-		"the cap stops runs but not results": func(p *payment) {
+		"AttemptsMax stops runs but not results": func(p *paymentTest) {
 			for range 2 {
 				_, _ = p.client.Claim(p.Context(), p.event, warifu.WithRecovery(0, p.lookup))
 				p.server.Clock.Advance(time.Hour)
@@ -142,28 +146,28 @@ func TestRecovery(t *testing.T) {
 			p.charges = 1
 			p.deliver(nil, 1, completed)
 		},
-		"mismatch": func(p *payment) {
+		"mismatch": func(p *paymentTest) {
 			p.event.Digests = []warifu.Digest{digest.Raw([]byte("other"))}
 			p.deliver(warifu.ErrMismatch, 0, inDoubt)
 		},
-		"never fails open": func(p *payment) {
+		"never fails open": func(p *paymentTest) {
 			p.duringLookup = func() { p.server.StoreOutage() }
 			p.deliver(warifu.ErrUnavailable, 0, warifu.StateUnknown)
 		},
-		"the server offers no recovery": func(p *payment) { // as an older server never does
+		"the server offers no recovery": func(p *paymentTest) { // like an older server
 			c, err := p.client.Claim(p.Context(), p.event, warifu.WithRecovery(0, p.lookup), warifu.WithAttemptID(p.first.AttemptID))
 			if c.Decision != warifu.InDoubt || p.lookups != 0 {
-				p.Errorf("%s, %v after %d lookups", c.Decision, err, p.lookups)
+				p.Errorf("Claim = %s, %v after %d lookups; want InDoubt without a lookup", c.Decision, err, p.lookups)
 			}
 		},
-		"needs HOLD": func(p *payment) {
+		"needs HOLD": func(p *paymentTest) {
 			p.event.Consumer = "undeclared"
 			p.deliver(warifu.ErrInvalid, 0, inDoubt)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &payment{T: t, server: warifutest.NewServer(t), receipt: warifu.Completion{Body: []byte("paid")}}
+				p := &paymentTest{T: t, server: warifutest.NewServer(t), receipt: warifu.Completion{Body: []byte("paid")}}
 				p.server.Consumer("pay", warifutest.Policy{Hold: true, FailOpen: true, AcceptHoldFailOpen: true, AttemptsMax: 3, Lease: recoveryLease})
 				p.client, p.event = p.server.Client(), warifu.Event{Consumer: "pay", ID: "a", Digests: []warifu.Digest{digest.Raw(nil)}}
 				first, err := p.server.Client().Claim(t.Context(), p.event)

@@ -12,8 +12,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// Whoever answers about something else, or says less than it must, is refused.
-func TestRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
+func TestMismatchedOrIncompleteClaimReplyIsRejected(t *testing.T) {
 	t.Parallel()
 	other := "another"
 	claim := func(edit func(*warifuv1.ClaimResponse)) func(proto.Message) {
@@ -50,24 +49,24 @@ func TestRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
 		t.Run("claim/"+name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				f.edit = edit
-				refused(t, "batched", second(c.Claim(t.Context(), event("e"))))
-				refused(t, "alone", second(c.Claim(t.Context(), event("f"), WithWait(1))))
-				refused(t, "record", second(c.Record(t.Context(), event("g"), Completion{})))
+				c, f := newClientAndFake(t)
+				f.editReply = edit
+				wantErrReply(t, "batched", errOf(c.Claim(t.Context(), event("e"))))
+				wantErrReply(t, "alone", errOf(c.Claim(t.Context(), event("f"), WithWait(1))))
+				wantErrReply(t, "record", errOf(c.Record(t.Context(), event("g"), Completion{})))
 			})
 		})
 	}
 }
 
-func refused(t *testing.T, what string, err error) {
+func wantErrReply(t *testing.T, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, ErrReply) || !errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrUnavailable) {
-		t.Errorf("%s: %v", what, err)
+		t.Errorf("%s = %v, want ErrReply with an unknown outcome, and not ErrUnavailable", what, err)
 	}
 }
 
-func TestOtherRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
+func TestMalformedRepliesToOtherCallsAreRejected(t *testing.T) {
 	t.Parallel()
 	const other = "another"
 	edits := map[string]func(proto.Message){
@@ -119,7 +118,7 @@ func TestOtherRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
 				m.GetRecord().State = 0
 			}
 		},
-		"of a newer server": func(m proto.Message) {
+		"enum value of a newer server": func(m proto.Message) {
 			switch m := m.(type) {
 			case *warifuv1.BatchCompleteResponse:
 				m.GetResults()[0].GetComplete().Status = 99
@@ -141,55 +140,52 @@ func TestOtherRepliesAreBelievedOnlyIfTheyFit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
+				c, f := newClientAndFake(t)
 				got, err := c.Claim(t.Context(), event("e"))
 				if err != nil {
 					t.Fatal(err)
 				}
-				f.edit = edit
-				refused(t, "extend", second(c.Extend(t.Context(), got.Grant, 0)))
-				refused(t, "lookup", second(c.Lookup(t.Context(), "billing", "e")))
-				refused(t, "complete", c.Complete(t.Context(), got.Grant, Completion{}))
-				refused(t, "release", c.Release(t.Context(), got.Grant))
+				f.editReply = edit
+				wantErrReply(t, "extend", errOf(c.Extend(t.Context(), got.Grant, 0)))
+				wantErrReply(t, "lookup", errOf(c.Lookup(t.Context(), "billing", "e")))
+				wantErrReply(t, "complete", c.Complete(t.Context(), got.Grant, Completion{}))
+				wantErrReply(t, "release", c.Release(t.Context(), got.Grant))
 			})
 		})
 	}
 	t.Run("accepted", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			c, f := setup(t)
+			c, f := newClientAndFake(t)
 			got, err := c.Claim(t.Context(), event("e"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			f.edit = func(m proto.Message) {
+			f.editReply = func(m proto.Message) {
 				m.(*warifuv1.BatchCompleteResponse).GetResults()[0].GetComplete().Accepted = nil
 			}
-			refused(t, "complete", c.Complete(t.Context(), got.Grant, Completion{}))
+			wantErrReply(t, "complete", c.Complete(t.Context(), got.Grant, Completion{}))
 		})
 	})
 }
 
-// A refusal whose state only a newer server knows is the refusal all the same.
-func TestStatesOfANewerServerAreUnknown(t *testing.T) {
+func TestStaleReplyWithAnUnknownStateIsStillErrStale(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[warifuv1.State]State{
 		-1: StateUnknown, 0: StateUnknown, warifuv1.State_STATE_FORGOTTEN: StateForgotten, 7: StateUnknown, 1 << 20: StateUnknown,
 	} {
 		if err := readStatus(opRelease, warifuv1.Status_STATUS_STALE, state); !errors.Is(err, ErrStale) || err.State != want {
-			t.Errorf("%d: %v, %s", state, err, err.State)
+			t.Errorf("state %d: error %v with state %s, want ErrStale with %s", state, err, err.State, want)
 		}
 	}
 	for number := range warifuv1.State_name {
 		if got := stateOf(warifuv1.State(number)); (got == StateUnknown) != (number == 0) {
-			t.Errorf("state %d of the contract is %s", number, got)
+			t.Errorf("protocol state %d is read as %s, want StateUnknown only for 0", number, got)
 		}
 	}
 }
 
-// TestOmissionsAreTheContract: a reason has the number and the name that it has
-// on the wire, and each one of the wire's is known here.
-func TestOmissionsAreTheContract(t *testing.T) {
+func TestOmissionReasonsMatchTheProtocol(t *testing.T) {
 	t.Parallel()
 	for number, wire := range warifuv1.ResultOmitted_name {
 		s, err := readStored(opClaim, &warifuv1.StoredResult{
@@ -203,17 +199,16 @@ func TestOmissionsAreTheContract(t *testing.T) {
 			want = NotOmitted.String()
 		}
 		if s.Omitted.String() != want {
-			t.Errorf("%s is read as %s", wire, s.Omitted)
+			t.Errorf("%s is read as %s, want %s", wire, s.Omitted, want)
 		}
 	}
 	if Unreadable != Omission(warifuv1.ResultOmitted_RESULT_OMITTED_UNREADABLE) || Shredded != Omission(warifuv1.ResultOmitted_RESULT_OMITTED_SHREDDED) {
-		t.Error("a constant is another reason")
+		t.Error("Unreadable or Shredded differs from its number in the protocol")
 	}
 }
 
-// TestStoredOwnsItsMemory: a result that a caller keeps does not keep the reply
-// of its whole batch.
-func TestStoredOwnsItsMemory(t *testing.T) {
+// Otherwise a result that a caller keeps would retain the reply of its whole batch.
+func TestStoredResultDoesNotAliasTheReply(t *testing.T) {
 	t.Parallel()
 	r := &warifuv1.StoredResult{
 		Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED, Result: []byte("body"), ContentType: "text/plain",
@@ -224,7 +219,7 @@ func TestStoredOwnsItsMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(s.Body) != "body" || s.ContentType != "text/plain" || s.Metadata["name"] != "value" {
-		t.Fatalf("%+v", s)
+		t.Fatalf("stored result = %+v, want the reply's body, content type and metadata", s)
 	}
 	if &s.Body[0] == &r.Result[0] || unsafe.StringData(s.ContentType) == unsafe.StringData(r.ContentType) ||
 		unsafe.StringData(s.Metadata["name"]) == unsafe.StringData(r.Metadata["name"]) {

@@ -13,9 +13,9 @@ import (
 func TestClaimIsResentAfterAnInternalErrorWithoutAReason(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		var failed atomic.Bool
-		f.fail(func(_ context.Context, method string) error {
+		f.setBeforeRPC(func(_ context.Context, method string) error {
 			if method != "GetPolicy" && !failed.Swap(true) {
 				return connect.NewError(connect.CodeInternal, "400 Bad Request")
 			}

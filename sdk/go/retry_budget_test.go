@@ -16,16 +16,16 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// budgetTokens is the balance of an idle client; see RetryPolicy.
+// budgetTokens is the number of retries that an idle client may make; see RetryPolicy.
 const budgetTokens = 10
 
-func TestRoundsOfACompletion(t *testing.T) {
+func TestCompletionBackoffDoublesAndFitsInTheLease(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		round       int
-		spread      float64
-		asked, left time.Duration
-		want        time.Duration // 0: no further round
+		round                 int
+		spread                float64       // the jitter, from 0 to 1
+		retryAfter, leaseLeft time.Duration // the server's delay, and the time left of the lease
+		want                  time.Duration // 0: no further round
 	}{
 		{0, 0, 0, time.Hour, completeBackoff / 2},
 		{0, 1, 0, time.Hour, completeBackoff},
@@ -33,42 +33,42 @@ func TestRoundsOfACompletion(t *testing.T) {
 		{2, 0, 0, time.Hour, 2 * completeBackoff},
 		{2, 1, 0, time.Hour, completeBackoffMax},
 		{1 << 40, 1, 0, time.Hour, completeBackoffMax},
-		{9, 1, 0, 6 * time.Second, 3 * time.Second}, // the end of the lease is not slept through
+		{9, 1, 0, 6 * time.Second, 3 * time.Second}, // at most half of the time left
 		{9, 0, 0, time.Second, 500 * time.Millisecond},
 		{9, 1, 0, time.Second, 0},
 		{0, 0, time.Minute, time.Hour, time.Minute},
 		{0, 0, time.Minute, time.Minute, 0},
 		{0, 0, 0, -time.Second, 0},
 	} {
-		got, ok := nextRoundDelay(tt.round, tt.spread, tt.asked, tt.left)
+		got, ok := nextRoundDelay(tt.round, tt.spread, tt.retryAfter, tt.leaseLeft)
 		if ok != (tt.want > 0) || ok && got != tt.want {
-			t.Errorf("round %d, spread %v, asked %s, left %s: %s, %v, want %s", tt.round, tt.spread, tt.asked, tt.left, got, ok, tt.want)
+			t.Errorf("round %d, spread %v, retry after %s, lease left %s: delay %s, %v; want %s", tt.round, tt.spread, tt.retryAfter, tt.leaseLeft, got, ok, tt.want)
 		}
 	}
 }
 
-// outage counts the items that are sent while nobody answers.
-type outage struct {
-	*fake
+// outageCounter wraps the fake, and counts the claims and completions sent during an outage.
+type outageCounter struct {
+	*fakeServer
 	mu          sync.Mutex
 	down        bool
-	asked       int // calls that were made while nobody answers
-	first, more int
-	completions int // of first
+	asked       int // Do calls made during the outage
+	first, more int // first sends and resends during the outage
+	completions int // the first sends that were completions
 	sent        map[string]bool
 }
 
-func (o *outage) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
+func (o *outageCounter) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	o.count(len(r.GetItems()), func(i int) string { return "claim " + r.GetItems()[i].GetEventId() })
-	return o.fake.BatchClaim(ctx, r)
+	return o.fakeServer.BatchClaim(ctx, r)
 }
 
-func (o *outage) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
+func (o *outageCounter) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
 	o.count(len(r.GetItems()), func(i int) string { return "complete " + r.GetItems()[i].GetEventId() })
-	return o.fake.BatchComplete(ctx, r)
+	return o.fakeServer.BatchComplete(ctx, r)
 }
 
-func (o *outage) count(n int, key func(int) string) {
+func (o *outageCounter) count(n int, key func(int) string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range n {
@@ -87,10 +87,9 @@ func (o *outage) count(n int, key func(int) string) {
 	}
 }
 
-// In an outage of 30 s items are sent at most 1.2 times as often as they are
-// asked for, however the server fails, and far less often once it is known that
-// nobody answers; afterwards all is well at once.
-func TestAnOutageIsNotMadeWorse(t *testing.T) {
+// In an outage of 30 s, the retry budget limits sends to 1.2 for each call, and the circuit breaker
+// keeps most claims from being sent at all. Calls succeed again once the outage ends.
+func TestRetriesAddLittleLoadDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(context.Context) error{
 		"refuses at once": func(context.Context) error { return connect.NewError(connect.CodeUnavailable, "down") },
@@ -102,17 +101,17 @@ func TestAnOutageIsNotMadeWorse(t *testing.T) {
 		for _, rate := range []int{8, 100} {
 			t.Run(name+" at "+strconv.Itoa(rate)+" per second", func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) { outlast(t, fail, rate) })
+				synctest.Test(t, func(t *testing.T) { testLoadDuringOutage(t, fail, rate) })
 			})
 		}
 	}
 }
 
-func outlast(t *testing.T, fail func(context.Context) error, rate int) {
+func testLoadDuringOutage(t *testing.T, fail func(context.Context) error, rate int) {
 	t.Helper()
-	o := &outage{sent: map[string]bool{}}
-	c, f := setupAs(t, func(f *fake) warifuv1connect.ClaimServiceHandler { o.fake = f; return o })
-	f.before = func(ctx context.Context, _ string) error {
+	o := &outageCounter{sent: map[string]bool{}}
+	c, f := newClientAndWrappedFake(t, func(f *fakeServer) warifuv1connect.ClaimServiceHandler { o.fakeServer = f; return o })
+	f.beforeRPC = func(ctx context.Context, _ string) error {
 		o.mu.Lock()
 		down := o.down
 		o.mu.Unlock()
@@ -138,13 +137,13 @@ func outlast(t *testing.T, fail func(context.Context) error, rate int) {
 			o.mu.Unlock()
 			events.Go(func() {
 				_, err := c.Do(t.Context(), e, func(context.Context, Grant) (Completion, error) {
-					time.Sleep(time.Second) // so that some complete into the outage
+					time.Sleep(time.Second) // so that some completions fall into the outage
 					return Completion{}, nil
 				})
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil && !errors.Is(err, ErrUnavailable) {
-					t.Error(err)
+					t.Errorf("Do = %v, want success or ErrUnavailable", err)
 				}
 				if err != nil {
 					failed++
@@ -154,27 +153,27 @@ func outlast(t *testing.T, fail func(context.Context) error, rate int) {
 		events.Wait()
 		return failed
 	}
-	set := func(down bool) {
+	setDown := func(down bool) {
 		o.mu.Lock()
 		o.down = down
 		o.mu.Unlock()
 	}
 	if failed := work(10 * time.Second); failed != 0 {
-		t.Errorf("%d failed before", failed)
+		t.Errorf("%d calls failed before the outage, want 0", failed)
 	}
-	time.AfterFunc(time.Second/2, func() { set(true) }) // completions of the last second among others
-	time.AfterFunc(30*time.Second+time.Second/2, func() { set(false) })
+	time.AfterFunc(time.Second/2, func() { setDown(true) })
+	time.AfterFunc(30*time.Second+time.Second/2, func() { setDown(false) })
 	work(32 * time.Second)
-	asked := o.asked + o.completions
-	t.Logf("of %d items %d were sent %d times", asked, o.first, o.first+o.more)
-	if most := 1.2 * float64(asked); float64(o.first+o.more) > most || o.more == 0 {
-		t.Errorf("of %d items %d were sent %d times, want more and at most %.0f", asked, o.first, o.first+o.more, most)
+	items := o.asked + o.completions
+	t.Logf("of %d items %d were sent %d times", items, o.first, o.first+o.more)
+	if most := 1.2 * float64(items); float64(o.first+o.more) > most || o.more == 0 {
+		t.Errorf("of %d items, %d were sent, %d times in all; want some resends and at most %.0f sends", items, o.first, o.first+o.more, most)
 	}
-	if claims := o.first - o.completions; claims > asked/3 {
-		t.Errorf("%d claims were sent", claims)
+	if claims := o.first - o.completions; claims > items/3 {
+		t.Errorf("%d claims were sent during the outage, want at most a third of all items", claims)
 	}
 	if failed := work(5 * time.Second); failed != 0 {
-		t.Errorf("%d failed after", failed)
+		t.Errorf("%d calls failed after the outage, want 0", failed)
 	}
 	if n := c.requests.conn.Breaker.Opened(); n != 1 {
 		t.Errorf("the circuit breaker opened %d times, want 1", n)

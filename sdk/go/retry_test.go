@@ -14,8 +14,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// failing returns errors by turns, then nil for ever.
-func failing(errs ...error) func() error {
+// errorSequence returns a function that returns each of errs in turn, and then nil.
+func errorSequence(errs ...error) func() error {
 	return func() error {
 		if len(errs) == 0 {
 			return nil
@@ -29,35 +29,35 @@ func failing(errs ...error) func() error {
 func TestLostReplyIsSentAgainWithTheSameAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		lose := failing(connect.NewError(connect.CodeUnavailable, "reset by peer"))
-		f.after = func(string) error { return lose() }
-		began := time.Now()
+		c, f := newClientAndFake(t)
+		lose := errorSequence(connect.NewError(connect.CodeUnavailable, "reset by peer"))
+		f.afterRPC = func(string) error { return lose() }
+		start := time.Now()
 		got, err := c.Claim(t.Context(), event("e"))
 		if err != nil || got.Decision != Granted || got.Grant.Fence != 1 || got.Grant.Attempt != 1 {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf("Claim = %+v, %v; want the first grant, with fence 1", got, err)
 		}
-		ids := f.attempts("e")
+		ids := f.attemptIDs("e")
 		if len(ids) != 2 || ids[0] != ids[1] || ids[0] != got.Grant.AttemptID {
-			t.Errorf("attempt IDs sent: %v", ids)
+			t.Errorf("attempt IDs sent = %v, want the grant's ID twice", ids)
 		}
-		if d := time.Since(began); d >= delayMinDefault {
+		if d := time.Since(start); d >= delayMinDefault {
 			t.Errorf("the second try came after %s, want less than %s", d, delayMinDefault)
 		}
-		// The lease is counted from the send that was answered, so it never ends
-		// later here than at the server.
-		if until := f.record("e").until; got.Grant.LeaseUntil.After(until) {
-			t.Errorf("lease until %s here and %s at the server", got.Grant.LeaseUntil, until)
+		// The client counts the lease from the send that got a response, so the lease never ends later
+		// on the client than on the server.
+		if until := f.record("e").leaseUntil; got.Grant.LeaseUntil.After(until) {
+			t.Errorf("the lease ends at %s on the client, after %s on the server", got.Grant.LeaseUntil, until)
 		}
 	})
 }
 
-func TestOneTryThatHangsIsGivenUp(t *testing.T) {
+func TestHungRequestTimesOutAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithTimeout(time.Second))
-		hang := failing(errors.New("hang"))
-		f.before = func(ctx context.Context, _ string) error {
+		c, f := newClientAndFake(t, WithTimeout(time.Second))
+		hang := errorSequence(errors.New("hang"))
+		f.beforeRPC = func(ctx context.Context, _ string) error {
 			if hang() != nil {
 				<-ctx.Done()
 				return ctx.Err()
@@ -67,8 +67,8 @@ func TestOneTryThatHangsIsGivenUp(t *testing.T) {
 		if _, err := c.Claim(t.Context(), event("e")); err != nil {
 			t.Error(err)
 		}
-		if got := f.rpcs("BatchClaim"); got != 2 {
-			t.Errorf("%d tries", got)
+		if got := f.rpcCount("BatchClaim"); got != 2 {
+			t.Errorf("%d tries, want 2", got)
 		}
 	})
 }
@@ -81,24 +81,24 @@ func TestTriesAreBounded(t *testing.T) {
 		timeout time.Duration // of the caller
 		tries   int
 	}{
-		{"by their number", unavailable(t, true), time.Hour, 3},
-		{"by the caller's deadline", unavailable(t, true), time.Nanosecond, 1},
-		{"by the server's patience", rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
+		{"by their number", storeUnavailableError(t, true), time.Hour, 3},
+		{"by the caller's deadline", storeUnavailableError(t, true), time.Nanosecond, 1},
+		{"by a RetryAfter above DelayMax", rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_SHUTTING_DOWN, RetryAfter: durationpb.New(time.Minute), NotApplied: true,
 		}), time.Hour, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				f.before = func(context.Context, string) error { return tt.err }
+				c, f := newClientAndFake(t)
+				f.beforeRPC = func(context.Context, string) error { return tt.err }
 				ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
 				defer cancel()
 				_, err := c.Claim(ctx, event("e"))
 				if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
-					t.Errorf("error: %v", err)
+					t.Errorf("Claim = %v, want ErrUnavailable with a known outcome", err)
 				}
-				if got := f.rpcs("BatchClaim"); got != tt.tries {
+				if got := f.rpcCount("BatchClaim"); got != tt.tries {
 					t.Errorf("%d tries, want %d", got, tt.tries)
 				}
 			})
@@ -106,12 +106,12 @@ func TestTriesAreBounded(t *testing.T) {
 	}
 }
 
-// Calls that are told to come back later than they wait spend nothing: those whose
-// reply is lost in the same outage are sent again.
-func TestImpatienceLeavesTheBudgetToOthers(t *testing.T) {
+// The server's RetryAfter exceeds DelayMax, so these calls are not retried. The budget must remain
+// for a later call whose outcome is unknown.
+func TestCallsThatAreNotRetriedSpendNoRetryBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithRetry(RetryPolicy{DelayMax: 100 * time.Millisecond}))
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{DelayMax: 100 * time.Millisecond}))
 		later := rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_STORE_UNAVAILABLE, RetryAfter: durationpb.New(101 * time.Millisecond), NotApplied: true,
 		})
@@ -119,47 +119,46 @@ func TestImpatienceLeavesTheBudgetToOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.before = func(context.Context, string) error { return later }
+		f.beforeRPC = func(context.Context, string) error { return later }
 		for n := range 3 * budgetTokens {
 			if _, err := c.Claim(t.Context(), event(strconv.Itoa(n))); !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
-				t.Fatal(err)
+				t.Fatalf("Claim = %v, want ErrUnavailable with a known outcome", err)
 			}
 			if err := c.Complete(t.Context(), got.Grant, Completion{}); !errors.Is(err, ErrUnavailable) {
-				t.Fatal(err)
+				t.Fatalf("Complete = %v, want ErrUnavailable", err)
 			}
 		}
-		if sent := f.rpcs("BatchClaim"); sent != 3*budgetTokens+1 {
-			t.Errorf("%d claims were sent %d times", 3*budgetTokens+1, sent)
+		if sent := f.rpcCount("BatchClaim"); sent != 3*budgetTokens+1 {
+			t.Errorf("%d claims were sent %d times, want once each", 3*budgetTokens+1, sent)
 		}
-		lost := failing(rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
+		lost := errorSequence(rpcError(t, connect.CodeUnavailable, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_OUTCOME_UNKNOWN, RetryAfter: durationpb.New(100 * time.Millisecond),
 		}))
-		f.before = func(context.Context, string) error { return lost() }
+		f.beforeRPC = func(context.Context, string) error { return lost() }
 		if _, err := c.Claim(t.Context(), event("lost")); err != nil {
-			t.Errorf("nothing was left to send one again: %v", err)
+			t.Errorf("Claim = %v, want a successful retry from the remaining budget", err)
 		}
 	})
 }
 
-func TestRetryAfterIsHonoured(t *testing.T) {
+func TestRetryWaitsForTheServersRetryAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t)
-		fail := failing(rpcError(t, connect.CodeResourceExhausted, &warifuv1.ErrorInfo{
+		c, f := newClientAndFake(t)
+		fail := errorSequence(rpcError(t, connect.CodeResourceExhausted, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_OVERLOADED, RetryAfter: durationpb.New(time.Second), NotApplied: true,
 		}))
-		f.before = func(context.Context, string) error { return fail() }
-		began := time.Now()
+		f.beforeRPC = func(context.Context, string) error { return fail() }
+		start := time.Now()
 		if _, err := c.Claim(t.Context(), event("e")); err != nil {
 			t.Fatal(err)
 		}
-		if d := time.Since(began); d < time.Second || d > time.Second+delayMinDefault {
-			t.Errorf("sent again after %s", d)
+		if d := time.Since(start); d < time.Second || d > time.Second+delayMinDefault {
+			t.Errorf("retried after %s, want 1s plus at most the minimum backoff", d)
 		}
 	})
 }
 
-// I6: one unknown send makes the call unknown, whatever is said of later ones.
 func TestOutcomeIsUnknownIfAnyTryWasUnknown(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
@@ -168,32 +167,32 @@ func TestOutcomeIsUnknownIfAnyTryWasUnknown(t *testing.T) {
 		unknown bool
 		kind    error
 	}{
-		{"all not applied", []error{unavailable(t, true), unavailable(t, true), unavailable(t, true)}, false, ErrUnavailable},
-		{"first unknown", []error{unavailable(t, false), unavailable(t, true), unavailable(t, true)}, true, ErrUnavailable},
-		{"unknown, then refused", []error{unavailable(t, false), rpcError(t, connect.CodeUnauthenticated, &warifuv1.ErrorInfo{
+		{"all not applied", []error{storeUnavailableError(t, true), storeUnavailableError(t, true), storeUnavailableError(t, true)}, false, ErrUnavailable},
+		{"first unknown", []error{storeUnavailableError(t, false), storeUnavailableError(t, true), storeUnavailableError(t, true)}, true, ErrUnavailable},
+		{"unknown, then refused", []error{storeUnavailableError(t, false), rpcError(t, connect.CodeUnauthenticated, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_UNAUTHENTICATED, NotApplied: true,
 		})}, true, ErrUnauthenticated},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				fail := failing(tt.errs...)
-				f.before = func(context.Context, string) error { return fail() }
+				c, f := newClientAndFake(t)
+				fail := errorSequence(tt.errs...)
+				f.beforeRPC = func(context.Context, string) error { return fail() }
 				_, err := c.Claim(t.Context(), event("e"))
 				if !errors.Is(err, tt.kind) || errors.Is(err, ErrOutcomeUnknown) != tt.unknown {
-					t.Errorf("error: %v", err)
+					t.Errorf("Claim = %v, want %v with outcome unknown = %t", err, tt.kind, tt.unknown)
 				}
 			})
 		})
 	}
 }
 
-func TestCancelledWhileBackingOff(t *testing.T) {
+func TestCancellationDuringBackoffKeepsTheLastError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := setup(t, WithRetry(RetryPolicy{DelayMin: time.Hour, DelayMax: time.Hour}))
-		f.before = func(context.Context, string) error { return unavailable(t, true) }
+		c, f := newClientAndFake(t, WithRetry(RetryPolicy{DelayMin: time.Hour, DelayMax: time.Hour}))
+		f.beforeRPC = func(context.Context, string) error { return storeUnavailableError(t, true) }
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
 			synctest.Wait()
@@ -201,29 +200,29 @@ func TestCancelledWhileBackingOff(t *testing.T) {
 		}()
 		_, err := c.Claim(ctx, event("e"))
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
-			t.Errorf("error: %v", err)
+			t.Errorf("Claim = %v, want context.Canceled and ErrUnavailable with a known outcome", err)
 		}
 	})
 }
 
-func TestRetriesHaveABudget(t *testing.T) {
+func TestRetryBudgetRunsOutAndSuccessesRefillIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const calls = 100
-		c, f := setup(t)
+		c, f := newClientAndFake(t)
 		down := true
-		f.before = func(context.Context, string) error {
+		f.beforeRPC = func(context.Context, string) error {
 			if down {
-				return unavailable(t, true)
+				return storeUnavailableError(t, true)
 			}
 			return nil
 		}
 		for i := range calls {
 			if _, err := c.Claim(t.Context(), event(strconv.Itoa(i))); !errors.Is(err, ErrUnavailable) {
-				t.Fatal(err)
+				t.Fatalf("Claim = %v, want ErrUnavailable", err)
 			}
 		}
-		if got := f.rpcs("BatchClaim"); got != calls+budgetTokens {
+		if got := f.rpcCount("BatchClaim"); got != calls+budgetTokens {
 			t.Errorf("%d calls to a dead server made %d requests, want %d", calls, got, calls+budgetTokens)
 		}
 		// Ten successes earn one retry.
@@ -234,27 +233,26 @@ func TestRetriesHaveABudget(t *testing.T) {
 			}
 		}
 		down = true
-		before := f.rpcs("BatchClaim")
+		before := f.rpcCount("BatchClaim")
 		if _, err := c.Claim(t.Context(), event("again")); err == nil {
-			t.Fatal("no error")
+			t.Fatal("Claim succeeded during the outage")
 		}
-		if got := f.rpcs("BatchClaim") - before; got != 2 {
+		if got := f.rpcCount("BatchClaim") - before; got != 2 {
 			t.Errorf("%d tries after the budget recovered, want 2", got)
 		}
 	})
 }
 
-// The items of one failed request meet again.
 func TestAFailedBatchIsSentAgainTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 300
-		c, f := setup(t)
-		c.requests.retrier.Budget.Record(30*callers, nil) // as a client that is busy: one request may carry all, and fail twice
-		// One failure for each sender: no item can meet as many as it has tries.
-		fail := failing(unavailable(t, false), unavailable(t, false))
+		c, f := newClientAndFake(t)
+		c.requests.retrier.Budget.Record(30*callers, nil) // earns enough budget to retry every claim twice
+		// There are two failures, one for each sender, so no claim uses up its three tries.
+		fail := errorSequence(storeUnavailableError(t, false), storeUnavailableError(t, false))
 		gate := make(chan struct{})
-		f.before = func(context.Context, string) error {
+		f.beforeRPC = func(context.Context, string) error {
 			<-gate
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -274,19 +272,18 @@ func TestAFailedBatchIsSentAgainTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// Items that came back each at a time of its own would take hundreds.
-		if got, most := f.rpcs("BatchClaim"), callers/5; got > most {
+		// Retrying each claim after its own random delay would take hundreds of requests.
+		if got, most := f.rpcCount("BatchClaim"), callers/5; got > most {
 			t.Errorf("%d requests, want at most %d", got, most)
 		}
 	})
 }
 
-// Every reason of the registry has a meaning, and refusals are sent once.
-func TestEveryReasonHasASentinel(t *testing.T) {
+func TestEveryReasonMapsToAnErrorAndARetryDecision(t *testing.T) {
 	t.Parallel()
 	type want struct {
-		kind  error
-		again bool
+		kind    error
+		retried bool
 	}
 	wants := map[warifuv1.Reason]want{
 		warifuv1.Reason_REASON_UNSPECIFIED:        {ErrReply, false},
@@ -317,7 +314,7 @@ func TestEveryReasonHasASentinel(t *testing.T) {
 		reason := warifuv1.Reason(n)
 		w, ok := wants[reason]
 		if !ok {
-			t.Errorf("%s: no row", name)
+			t.Errorf("the table has no row for %s", name)
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -325,21 +322,21 @@ func TestEveryReasonHasASentinel(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				// As the error of a whole request, and of one item.
 				info := &warifuv1.ErrorInfo{Reason: reason, NotApplied: true}
-				c, f := setup(t, WithRetry(RetryPolicy{Tries: 2}))
-				f.before = func(context.Context, string) error { return rpcError(t, connect.CodeUnknown, info) }
+				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 2}))
+				f.beforeRPC = func(context.Context, string) error { return rpcError(t, connect.CodeUnknown, info) }
 				_, whole := c.Claim(t.Context(), event("whole"))
-				f.before = nil
-				f.item = func(string) *warifuv1.ItemError { return &warifuv1.ItemError{Code: "unknown", Info: info} }
-				sent := f.rpcs("BatchClaim")
+				f.beforeRPC = nil
+				f.failItem = func(string) *warifuv1.ItemError { return &warifuv1.ItemError{Code: "unknown", Info: info} }
+				sent := f.rpcCount("BatchClaim")
 				_, item := c.Claim(t.Context(), event("item"))
 				if !errors.Is(whole, w.kind) || !errors.Is(item, w.kind) {
 					t.Errorf("whole: %v; item: %v; want %v", whole, item, w.kind)
 				}
 				tries := 1
-				if w.again {
+				if w.retried {
 					tries = 2
 				}
-				if got := f.rpcs("BatchClaim") - sent; sent != tries || got != tries {
+				if got := f.rpcCount("BatchClaim") - sent; sent != tries || got != tries {
 					t.Errorf("%d and %d tries, want %d", sent, got, tries)
 				}
 			})
@@ -347,7 +344,7 @@ func TestEveryReasonHasASentinel(t *testing.T) {
 	}
 }
 
-func TestErrorsWithoutAReasonMeanTheirCode(t *testing.T) {
+func TestErrorWithoutAReasonIsClassifiedByItsCode(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[connect.Code]error{
 		connect.CodeUnavailable: ErrUnavailable, connect.CodeDeadlineExceeded: ErrUnavailable, connect.CodeCanceled: ErrUnavailable,
@@ -359,7 +356,7 @@ func TestErrorsWithoutAReasonMeanTheirCode(t *testing.T) {
 	} {
 		e := fromRPCError("claim", connect.NewError(code, "from a proxy"))
 		if !errors.Is(e, want) || !errors.Is(e, ErrOutcomeUnknown) {
-			t.Errorf("%s: %v, want %v and unknown", code, e, want)
+			t.Errorf("%s: error = %v, want %v with an unknown outcome", code, e, want)
 		}
 	}
 }

@@ -22,14 +22,14 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-func traced() (Option, *tracetest.InMemoryExporter, *sdktrace.TracerProvider) {
+func inMemoryTracing() (Option, *tracetest.InMemoryExporter, *sdktrace.TracerProvider) {
 	spans := tracetest.NewInMemoryExporter()
 	p := sdktrace.NewTracerProvider(sdktrace.WithSyncer(spans))
 	return WithTracerProvider(p), spans, p
 }
 
-// named returns the only span of that name.
-func named(t *testing.T, spans *tracetest.InMemoryExporter, name string) tracetest.SpanStub {
+// onlySpanNamed fails the test unless exactly one span has the name.
+func onlySpanNamed(t *testing.T, spans *tracetest.InMemoryExporter, name string) tracetest.SpanStub {
 	t.Helper()
 	var found []tracetest.SpanStub
 	for _, s := range spans.GetSpans() {
@@ -38,12 +38,12 @@ func named(t *testing.T, spans *tracetest.InMemoryExporter, name string) tracete
 		}
 	}
 	if len(found) != 1 {
-		t.Fatalf("%d spans are called %q", len(found), name)
+		t.Fatalf("%d spans are named %q, want 1", len(found), name)
 	}
 	return found[0]
 }
 
-func attr(s tracetest.SpanStub, key string) string {
+func spanAttribute(s tracetest.SpanStub, key string) string {
 	for _, a := range s.Attributes {
 		if a.Key == attribute.Key(key) {
 			return a.Value.String()
@@ -52,27 +52,27 @@ func attr(s tracetest.SpanStub, key string) string {
 	return ""
 }
 
-// One trace leads from the caller over Do, its claim and the request to what the
-// server is told, and the handler works under it.
+// The spans nest as caller, Do, call and request. The request's span ID reaches the server in
+// Traceparent, and the handler runs under Do's span.
 func TestOneTraceFromDoToTheServer(t *testing.T) {
 	t.Parallel()
 	var (
 		mu      sync.Mutex
 		parents = map[string]string{} // by path
 	)
-	server := overHTTP(t, &fake{}, func(next http.Handler) http.Handler {
+	server := serveOverHTTP(t, &fakeServer{}, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			parents[r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]] = r.Header.Get("Traceparent")
 			if r.Header.Get("Baggage") != "" {
-				t.Error("baggage left the program")
+				t.Error("the request carried the caller's baggage")
 			}
 			mu.Unlock()
 			next.ServeHTTP(w, r)
 		})
 	})
-	opt, spans, provider := traced()
-	c := dialed(t, server.URL, opt)
+	opt, spans, provider := inMemoryTracing()
+	c := newHTTPTestClient(t, server.URL, opt)
 	ctx, root := provider.Tracer("test").Start(t.Context(), "root")
 	member, err := baggage.NewMember("secret", "canary")
 	if err != nil {
@@ -90,75 +90,75 @@ func TestOneTraceFromDoToTheServer(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	do := named(t, spans, "warifu do")
+	do := onlySpanNamed(t, spans, "warifu do")
 	if do.Parent.SpanID() != root.SpanContext().SpanID() || inside.SpanID() != do.SpanContext.SpanID() || do.SpanKind != trace.SpanKindInternal {
-		t.Errorf("do is under %s, the handler under %s", do.Parent.SpanID(), inside.SpanID())
+		t.Errorf("Do's parent is %s and the handler's span is %s; want the root, and Do's internal span", do.Parent.SpanID(), inside.SpanID())
 	}
-	if attr(do, "warifu.applied") != "true" || attr(do, "warifu.accepted") != "true" || attr(do, "warifu.consumer") != "billing" || do.Status.Code != codes.Unset {
-		t.Errorf("do: %v, %v", do.Attributes, do.Status)
+	if spanAttribute(do, "warifu.applied") != "true" || spanAttribute(do, "warifu.accepted") != "true" || spanAttribute(do, "warifu.consumer") != "billing" || do.Status.Code != codes.Unset {
+		t.Errorf("Do's span has %v and status %v, want applied, accepted, the consumer and no error", do.Attributes, do.Status)
 	}
 	for call, rpc := range map[string]string{"claim": "BatchClaim", "complete": "BatchComplete"} {
-		of, request := named(t, spans, "warifu "+call), named(t, spans, "warifu send "+call)
-		if of.Parent.SpanID() != do.SpanContext.SpanID() || request.Parent.SpanID() != of.SpanContext.SpanID() {
-			t.Errorf("%s: %s is not under %s", call, of.Parent.SpanID(), do.SpanContext.SpanID())
+		callSpan, request := onlySpanNamed(t, spans, "warifu "+call), onlySpanNamed(t, spans, "warifu send "+call)
+		if callSpan.Parent.SpanID() != do.SpanContext.SpanID() || request.Parent.SpanID() != callSpan.SpanContext.SpanID() {
+			t.Errorf("%s: its parent is %s, want Do's span %s, with the request's span below the call's", call, callSpan.Parent.SpanID(), do.SpanContext.SpanID())
 		}
 		want := fmt.Sprintf("00-%s-%s-01", root.SpanContext().TraceID(), request.SpanContext.SpanID())
-		if parents[rpc] != want || request.SpanKind != trace.SpanKindClient || attr(request, "warifu.items") != "1" {
-			t.Errorf("%s: the server was told %q, want %q", call, parents[rpc], want)
+		if parents[rpc] != want || request.SpanKind != trace.SpanKindClient || spanAttribute(request, "warifu.items") != "1" {
+			t.Errorf("%s: Traceparent = %q, want %q from a client span with 1 item", call, parents[rpc], want)
 		}
 	}
-	if claim := named(t, spans, "warifu claim"); attr(claim, "warifu.decision") != "GRANTED" {
-		t.Errorf("claim: %v", claim.Attributes)
+	if claim := onlySpanNamed(t, spans, "warifu claim"); spanAttribute(claim, "warifu.decision") != "GRANTED" {
+		t.Errorf("claim attributes = %v, want decision GRANTED", claim.Attributes)
 	}
 	if parents["GetPolicy"] != "" {
-		t.Errorf("a policy was asked for under %s", parents["GetPolicy"])
+		t.Errorf("the policy fetch had Traceparent %s, want none", parents["GetPolicy"])
 	}
 }
 
-// A request that many calls share is under one of them and linked to the rest.
-func TestARequestIsLinkedToItsCalls(t *testing.T) {
+// A batch request's span is a child of one call's span, and links to all the others.
+func TestBatchRequestSpanRefersToEveryCall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const callers = 20
-		opt, spans, _ := traced()
-		c, f := setup(t, opt, WithBatching(Batching{Senders: 1}))
-		letGo := hold(f)
+		opt, spans, _ := inMemoryTracing()
+		c, f := newClientAndFake(t, opt, WithBatching(Batching{Senders: 1}))
+		unblock := blockBatchClaims(f)
 		var wg sync.WaitGroup
 		for i := range callers + 1 {
 			wg.Go(func() { _, _ = c.Claim(t.Context(), event(fmt.Sprint(i))) })
 			synctest.Wait() // the first alone, the rest together
 		}
-		letGo()
+		unblock()
 		wg.Wait()
-		var calls, met []string
+		var calls, referenced []string
 		for _, s := range spans.GetSpans() {
 			switch {
 			case s.Name == "warifu claim":
 				calls = append(calls, s.SpanContext.SpanID().String())
 			case s.Name == "warifu send claim":
-				met = append(met, s.Parent.SpanID().String())
+				referenced = append(referenced, s.Parent.SpanID().String())
 				for _, l := range s.Links {
-					met = append(met, l.SpanContext.SpanID().String())
+					referenced = append(referenced, l.SpanContext.SpanID().String())
 				}
 			}
 		}
 		slices.Sort(calls)
-		slices.Sort(met)
-		if len(calls) != callers+1 || !slices.Equal(calls, met) {
-			t.Errorf("calls %v; requests know %v", calls, met)
+		slices.Sort(referenced)
+		if len(calls) != callers+1 || !slices.Equal(calls, referenced) {
+			t.Errorf("call spans = %v, but request spans refer to %v; want the same 21", calls, referenced)
 		}
 	})
 }
 
-// Nothing that callers, handlers or servers say gets into spans: only consumers,
-// and words of this package.
-func TestSpansHoldNothingOfAnEvent(t *testing.T) {
+// Text from callers, handlers and servers may be sensitive. Of all that, spans hold only the
+// consumer's name.
+func TestSpansContainNoEventDataKeysOrErrorText(t *testing.T) {
 	t.Parallel()
 	const canary = "CANARY"
-	opt, spans, _ := traced()
+	opt, spans, _ := inMemoryTracing()
 	faults := map[string]error{
 		"none": nil,
-		"unavailable": rpcErrorSaying(t, canary, &warifuv1.ErrorInfo{
+		"unavailable": rpcErrorWithText(t, canary, &warifuv1.ErrorInfo{
 			Reason: warifuv1.Reason_REASON_STORE_UNAVAILABLE, Field: canary, Limit: canary, RequestId: canary,
 		}),
 		"a proxy": connect.NewError(connect.CodeUnknown, canary),
@@ -167,14 +167,14 @@ func TestSpansHoldNothingOfAnEvent(t *testing.T) {
 		for _, itemCode := range []string{"", canary} {
 			t.Run(name+itemCode, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c, f := setup(t, opt, WithAPIKey(canary), WithRetry(RetryPolicy{Tries: 1}))
-					f.fail(func(context.Context, string) error { return fault })
+					c, f := newClientAndFake(t, opt, WithAPIKey(canary), WithRetry(RetryPolicy{Tries: 1}))
+					f.setBeforeRPC(func(context.Context, string) error { return fault })
 					if itemCode != "" {
-						f.item = func(string) *warifuv1.ItemError {
+						f.failItem = func(string) *warifuv1.ItemError {
 							return &warifuv1.ItemError{Code: canary, Message: canary, Info: &warifuv1.ErrorInfo{Field: canary}}
 						}
 					}
-					everyCall(t, c, canary)
+					callEveryMethodWith(t, c, canary)
 				})
 			})
 		}
@@ -182,7 +182,7 @@ func TestSpansHoldNothingOfAnEvent(t *testing.T) {
 	all := spans.GetSpans()
 	if text := fmt.Sprintf("%+v", all); len(all) < 50 || strings.Contains(text, canary) {
 		at := max(0, strings.Index(text, canary)-300)
-		t.Errorf("in %d spans: …%s", len(all), text[at:min(len(text), at+600)])
+		t.Errorf("%d spans, want at least 50 and no canary: …%s", len(all), text[at:min(len(text), at+600)])
 	}
 	for _, s := range all {
 		if s.EndTime.IsZero() {
@@ -196,7 +196,7 @@ func TestSpansHoldNothingOfAnEvent(t *testing.T) {
 	}
 }
 
-func everyCall(t *testing.T, c *Client, canary string) {
+func callEveryMethodWith(t *testing.T, c *Client, canary string) {
 	t.Helper()
 	e := Event{Consumer: "billing", ID: canary, Digests: []Digest{{Scheme: canary, Value: []byte(canary)}}}
 	done := Completion{Body: []byte(canary), ContentType: canary, Metadata: map[string]string{canary: canary}}
@@ -221,7 +221,7 @@ func everyCall(t *testing.T, c *Client, canary string) {
 	}()
 }
 
-func rpcErrorSaying(t *testing.T, text string, info *warifuv1.ErrorInfo) error {
+func rpcErrorWithText(t *testing.T, text string, info *warifuv1.ErrorInfo) error {
 	t.Helper()
 	e, _ := errors.AsType[*connect.Error](rpcError(t, connect.CodeUnavailable, info))
 	out := connect.NewError(connect.CodeUnavailable, text)
@@ -231,8 +231,7 @@ func rpcErrorSaying(t *testing.T, text string, info *warifuv1.ErrorInfo) error {
 	return out
 }
 
-// How a Do ended is told in words of this package.
-func TestSpansSayHowItEnded(t *testing.T) {
+func TestDoSpanDescribesFailuresWithFixedText(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		fault   error
@@ -240,35 +239,34 @@ func TestSpansSayHowItEnded(t *testing.T) {
 		status  string
 		kind    string
 	}{
-		"unavailable": {unavailable(t, true), nil, ErrUnavailable.Error(), "STORE_UNAVAILABLE"},
+		"unavailable": {storeUnavailableError(t, true), nil, ErrUnavailable.Error(), "STORE_UNAVAILABLE"},
 		"a proxy":     {connect.NewError(connect.CodeUnknown, "x"), nil, ErrReply.Error(), "unknown"},
-		"handler":     {nil, returns(Completion{}, errors.New("x")), "the handler failed", "handler"},
-		"rejected":    {nil, returns(Completion{}, Reject(Completion{})), "", ""},
+		"handler":     {nil, handlerReturning(Completion{}, errors.New("x")), "the handler failed", "handler"},
+		"rejected":    {nil, handlerReturning(Completion{}, Reject(Completion{})), "", ""},
 		"panic":       {nil, func(context.Context, Grant) (Completion, error) { panic("x") }, "the handler panicked", "panic"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				opt, spans, _ := traced()
-				c, f := setup(t, opt, WithRetry(RetryPolicy{Tries: 1}))
-				f.fail(func(context.Context, string) error { return tt.fault })
+				opt, spans, _ := inMemoryTracing()
+				c, f := newClientAndFake(t, opt, WithRetry(RetryPolicy{Tries: 1}))
+				f.setBeforeRPC(func(context.Context, string) error { return tt.fault })
 				func() {
 					defer func() { _ = recover() }()
 					_, _ = c.Do(t.Context(), event("e"), tt.handler)
 				}()
-				do := named(t, spans, "warifu do")
-				if do.Status.Description != tt.status || attr(do, "error.type") != tt.kind || (do.Status.Code == codes.Error) != (tt.status != "") {
-					t.Errorf("%v, %v", do.Status, do.Attributes)
+				do := onlySpanNamed(t, spans, "warifu do")
+				if do.Status.Description != tt.status || spanAttribute(do, "error.type") != tt.kind || (do.Status.Code == codes.Error) != (tt.status != "") {
+					t.Errorf("status %v, attributes %v; want description %q and error.type %q", do.Status, do.Attributes, tt.status, tt.kind)
 				}
 			})
 		})
 	}
 }
 
-// BenchmarkTracing shows what a claim costs a client whose server takes no time:
-// without tracing, spans cost nothing.
+// Measures only the span and policy bookkeeping of a call, with tracing off and on.
 func BenchmarkTracing(b *testing.B) {
-	seam := func(b *testing.B, c *Client) {
+	measure := func(b *testing.B, c *Client) {
 		b.Helper()
 		b.ReportAllocs()
 		for b.Loop() {
@@ -280,7 +278,7 @@ func BenchmarkTracing(b *testing.B) {
 			c.policies.use("billing")
 		}
 	}
-	opt, _, _ := traced()
+	opt, _, _ := inMemoryTracing()
 	for name, opts := range map[string][]Option{"off": nil, "on": {opt}} {
 		b.Run(name, func(b *testing.B) {
 			c, err := New("http://127.0.0.1:1", append(opts, WithAPIKey("k"))...)
@@ -288,7 +286,7 @@ func BenchmarkTracing(b *testing.B) {
 				b.Fatal(err)
 			}
 			c.policies.entries.Store(&map[string]*policyEntry{"billing": {}})
-			seam(b, c)
+			measure(b, c)
 			if err := c.Close(); err != nil {
 				b.Error(err)
 			}

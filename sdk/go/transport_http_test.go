@@ -24,8 +24,8 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// overHTTP serves f on a loopback port; wrap sees every request first.
-func overHTTP(t *testing.T, f *fake, wrap func(http.Handler) http.Handler) *httptest.Server {
+// serveOverHTTP serves f on a loopback port; wrap sees every request first.
+func serveOverHTTP(t *testing.T, f *fakeServer, wrap func(http.Handler) http.Handler) *httptest.Server {
 	t.Helper()
 	f.mu.records, f.mu.rpcs, f.mu.attempts = map[string]*fakeRecord{}, map[string]int{}, map[string][]string{}
 	s := connect.NewServer()
@@ -37,7 +37,7 @@ func overHTTP(t *testing.T, f *fake, wrap func(http.Handler) http.Handler) *http
 	return server
 }
 
-func dialed(t *testing.T, url string, opts ...Option) *Client {
+func newHTTPTestClient(t *testing.T, url string, opts ...Option) *Client {
 	t.Helper()
 	c, err := New(url, append([]Option{WithAPIKey("wf_test_key"), WithRetry(RetryPolicy{Tries: 1}), WithCloseTimeout(time.Millisecond)}, opts...)...)
 	if err != nil {
@@ -51,16 +51,16 @@ func dialed(t *testing.T, url string, opts ...Option) *Client {
 	return c
 }
 
-func TestRequestsOverHTTP(t *testing.T) {
+func TestHTTPRequestsReuseConnectionsAndSetTheirHeaders(t *testing.T) {
 	t.Parallel()
 	var (
 		conns   sync.Map
 		opened  atomic.Int32
 		headers = make(chan http.Header, 64)
 	)
-	server := overHTTP(t, &fake{}, func(next http.Handler) http.Handler {
+	server := serveOverHTTP(t, &fakeServer{}, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != warifuv1connect.ClaimServiceGetPolicyProcedure { // which comes beside the claims
+			if r.URL.Path != warifuv1connect.ClaimServiceGetPolicyProcedure { // policy fetches run in the background
 				if _, known := conns.LoadOrStore(r.RemoteAddr, true); !known {
 					opened.Add(1)
 				}
@@ -69,14 +69,14 @@ func TestRequestsOverHTTP(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 	})
-	c := dialed(t, server.URL)
+	c := newHTTPTestClient(t, server.URL)
 	for i := range 20 {
 		if _, err := c.Claim(t.Context(), event(fmt.Sprint(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := opened.Load(); got > 2 { // the policy's connection is used again as well
-		t.Errorf("%d connections for calls one after another", got)
+	if got := opened.Load(); got > 2 { // claims may also reuse the policy fetch's connection
+		t.Errorf("%d connections for sequential calls, want at most 2", got)
 	}
 	h := <-headers
 	for name, want := range map[string]string{
@@ -87,28 +87,28 @@ func TestRequestsOverHTTP(t *testing.T) {
 		}
 	}
 	if h.Get("Connect-Timeout-Ms") == "" {
-		t.Error("the server is not told how long the client waits")
+		t.Error("the request has no Connect-Timeout-Ms header")
 	}
 }
 
-func TestErrorDetailsOverHTTP(t *testing.T) {
+func TestServersErrorDetailsSurviveHTTP(t *testing.T) {
 	t.Parallel()
-	f := &fake{}
+	f := &fakeServer{}
 	info := &warifuv1.ErrorInfo{
 		Reason: warifuv1.Reason_REASON_STORE_FULL, RequestId: "req-7", RetryAfter: durationpb.New(9 * time.Second), NotApplied: true,
 	}
-	f.before = func(context.Context, string) error { return rpcError(t, connect.CodeUnavailable, info) }
-	server := overHTTP(t, f, func(h http.Handler) http.Handler { return h })
-	c := dialed(t, server.URL)
+	f.beforeRPC = func(context.Context, string) error { return rpcError(t, connect.CodeUnavailable, info) }
+	server := serveOverHTTP(t, f, func(h http.Handler) http.Handler { return h })
+	c := newHTTPTestClient(t, server.URL)
 	_, err := c.Claim(t.Context(), event("e"))
 	e, ok := errors.AsType[*Error](err)
 	if !ok || !errors.Is(e, ErrUnavailable) || e.Reason != "STORE_FULL" || e.RequestID != "req-7" || e.RetryAfter != 9*time.Second ||
 		!e.NotApplied || e.Code != "unavailable" || e.Message != "told by the server" {
-		t.Errorf("%#v", e)
+		t.Errorf("error = %#v, want ErrUnavailable with every detail that the server sent", e)
 	}
 }
 
-func TestRetryInfoOfAGateway(t *testing.T) {
+func TestGatewayRetryInfoIsUsedAndCorruptDetailsAreIgnored(t *testing.T) {
 	t.Parallel()
 	detail, err := connectproto.NewErrorDetail(&errdetails.RetryInfo{RetryDelay: durationpb.New(3 * time.Second)})
 	if err != nil {
@@ -116,15 +116,15 @@ func TestRetryInfoOfAGateway(t *testing.T) {
 	}
 	e := fromRPCError("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(detail))
 	if e.RetryAfter != 3*time.Second {
-		t.Errorf("retry after %s", e.RetryAfter)
+		t.Errorf("RetryAfter = %s, want 3s", e.RetryAfter)
 	}
 	broken := &connect.ErrorDetail{Type: "warifu.v1.ErrorInfo", Value: []byte{0xff}}
 	if e = fromRPCError("claim", connect.NewError(connect.CodeUnavailable, "").WithDetail(broken)); !errors.Is(e, ErrUnavailable) || e.NotApplied {
-		t.Errorf("with a broken detail: %v", e)
+		t.Errorf("error with a corrupt detail = %v, want ErrUnavailable with an unknown outcome", e)
 	}
 }
 
-func TestWhatIsNotAWarifuServer(t *testing.T) {
+func TestResponseFromAnotherKindOfServerHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	page := func(status int, kind, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
@@ -145,7 +145,7 @@ func TestWhatIsNotAWarifuServer(t *testing.T) {
 		{"proxy without upstream", page(502, "text/html", "bad gateway"), ErrUnavailable},
 		{"redirect", func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/elsewhere" {
-				t.Error("the API key went elsewhere")
+				t.Error("the client followed a redirect, which would leak the API key")
 			}
 			http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
 		}, ErrReply},
@@ -154,16 +154,16 @@ func TestWhatIsNotAWarifuServer(t *testing.T) {
 			t.Parallel()
 			server := httptest.NewServer(tt.h)
 			defer server.Close()
-			c := dialed(t, server.URL)
+			c := newHTTPTestClient(t, server.URL)
 			_, err := c.Claim(t.Context(), event("e"))
 			if err == nil || !errors.Is(err, ErrOutcomeUnknown) || (tt.want != nil && !errors.Is(err, tt.want)) {
-				t.Errorf("error: %v, want %v", err, tt.want)
+				t.Errorf("Claim = %v, want %v with an unknown outcome", err, tt.want)
 			}
 		})
 	}
 }
 
-func TestNobodyListens(t *testing.T) {
+func TestRefusedConnectionIsKnownNotToBeApplied(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -172,19 +172,19 @@ func TestNobodyListens(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c := dialed(t, "http://"+l.Addr().String())
+	c := newHTTPTestClient(t, "http://"+l.Addr().String())
 	_, err = c.Claim(t.Context(), event("e"))
 	if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("error: %v", err)
+		t.Errorf("Claim = %v, want ErrUnavailable with a known outcome", err)
 	}
 }
 
-func TestNewReportsAllFaults(t *testing.T) {
+func TestNewReportsAllInvalidOptionsWithoutTheKey(t *testing.T) {
 	t.Parallel()
 	_, err := New("ftp://x", WithAPIKey("a\nb"), WithTimeout(-1), WithRetry(RetryPolicy{Tries: 99, DelayMin: time.Hour, DelayMax: 1}),
 		WithBatching(Batching{ItemsMax: 501, Senders: 65}), WithLogger(slog.New(slog.DiscardHandler)), WithHTTPClient(http.DefaultClient))
 	if err == nil {
-		t.Fatal("no error")
+		t.Fatal("New succeeded, want an error")
 	}
 	for _, part := range []string{"URL", "API key", "timeout", "tries", "delay", "batch size", "senders"} {
 		if !strings.Contains(err.Error(), part) {
@@ -208,20 +208,20 @@ func TestNewReadsTheEnvironment(t *testing.T) {
 	}
 	t.Setenv(envAPIKey, "")
 	if _, err := New(""); err == nil || !strings.Contains(err.Error(), envAPIKey) {
-		t.Errorf("without a key: %v", err)
+		t.Errorf("New without a key = %v, want an error that names the variable", err)
 	}
 }
 
-// tracer is what tracing libraries put around the default transport.
-type tracer struct{ http.RoundTripper }
+// wrappedTransport stands for a tracing library's wrapper around http.DefaultTransport.
+type wrappedTransport struct{ http.RoundTripper }
 
-func TestNewWithAWrappedDefaultTransport(t *testing.T) {
-	server := overHTTP(t, &fake{}, func(h http.Handler) http.Handler { return h })
+func TestClientWorksWhenTheDefaultTransportIsWrapped(t *testing.T) {
+	server := serveOverHTTP(t, &fakeServer{}, func(h http.Handler) http.Handler { return h })
 	own := http.DefaultTransport
 	defer func() { http.DefaultTransport = own }()
-	http.DefaultTransport = tracer{own}
-	c := dialed(t, server.URL)
+	http.DefaultTransport = wrappedTransport{own}
+	c := newHTTPTestClient(t, server.URL)
 	if got, err := c.Claim(t.Context(), event("e")); err != nil || got.Decision != Granted {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Claim = %+v, %v; want Granted", got, err)
 	}
 }

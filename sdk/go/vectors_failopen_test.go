@@ -19,6 +19,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// failOpenVectors are the cases that all SDKs share. Opens means that a FAIL_OPEN consumer's handler
+// runs unprotected.
 type failOpenVectors struct {
 	Format int
 	Errors []struct {
@@ -48,7 +50,7 @@ func loadFailOpen(t *testing.T) (v failOpenVectors) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&v); err != nil || v.Format != 1 {
-		t.Fatalf("format %d: %v", v.Format, err)
+		t.Fatalf("vectors have format %d and error %v, want format 1", v.Format, err)
 	}
 	return v
 }
@@ -65,15 +67,15 @@ func reasonNamed(t *testing.T, name string) warifuv1.Reason {
 	return warifuv1.Reason(n)
 }
 
-type askedRow struct {
-	reason warifuv1.Reason
-	code   connect.Code
-	open   bool
-	kind   error
+type claimErrorCase struct {
+	reason    warifuv1.Reason
+	code      connect.Code
+	failsOpen bool
+	kind      error
 }
 
-// askedTable lists every error of a claim and whether it counts as an outage.
-func askedTable(t *testing.T) (rows []askedRow) {
+// claimErrorCases lists every error of a claim and whether it counts as an outage.
+func claimErrorCases(t *testing.T) (rows []claimErrorCase) {
 	t.Helper()
 	kinds := map[string]error{
 		"UNAVAILABLE": ErrUnavailable, "OVERLOADED": ErrOverloaded, "QUOTA_EXCEEDED": ErrQuotaExceeded,
@@ -81,18 +83,19 @@ func askedTable(t *testing.T) (rows []askedRow) {
 		"UNKNOWN_CONSUMER": ErrUnknownConsumer, "ATTEMPT_ENDED": ErrAttemptEnded, "INTERNAL": ErrInternal, "REPLY": ErrReply,
 	}
 	for _, v := range loadFailOpen(t).Errors {
-		rows = append(rows, askedRow{reasonNamed(t, v.Reason), v.Code, v.Opens, kinds[v.Kind]})
+		rows = append(rows, claimErrorCase{reasonNamed(t, v.Reason), v.Code, v.Opens, kinds[v.Kind]})
 	}
 	return rows
 }
 
-func TestFailOpenAfterRetries(t *testing.T) {
+// Each case lists the errors of a claim's successive tries.
+func TestFailingOpenAfterRetriesMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	rows := askedTable(t)
+	rows := claimErrorCases(t)
 	for _, v := range loadFailOpen(t).Retries {
 		var replies []error
 		for _, name := range v.Replies {
-			row := rows[slices.IndexFunc(rows, func(r askedRow) bool { return r.reason == reasonNamed(t, name) })]
+			row := rows[slices.IndexFunc(rows, func(r claimErrorCase) bool { return r.reason == reasonNamed(t, name) })]
 			replies = append(replies, rpcError(t, row.code, &warifuv1.ErrorInfo{
 				Reason: row.reason, NotApplied: true, RetryAfter: durationpb.New(time.Second),
 			}))
@@ -100,16 +103,16 @@ func TestFailOpenAfterRetries(t *testing.T) {
 		for rpc, wait := range map[string]time.Duration{"BatchClaim": 0, "Claim": time.Second} {
 			t.Run(v.Name+"/"+rpc, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c, f := failingOpen(t, WithRetry(RetryPolicy{Tries: 3}))
-					defer f.up()
-					f.fail(func(context.Context, string) error { return replies[min(f.rpcs(rpc), len(replies))-1] })
+					c, f := newFailOpenClient(t, WithRetry(RetryPolicy{Tries: 3}))
+					defer f.endOutage()
+					f.setBeforeRPC(func(context.Context, string) error { return replies[min(f.rpcCount(rpc), len(replies))-1] })
 					deadline := time.Duration(v.DeadlineMs) * time.Millisecond
 					setDefault(&deadline, time.Hour)
 					ctx, cancel := context.WithTimeout(t.Context(), deadline)
 					defer cancel()
-					r, err := c.Do(ctx, event("e"), returns(Completion{}, nil), WithWait(wait))
-					if r.Applied != v.Opens || f.rpcs(rpc) < len(replies) {
-						t.Errorf("after %d tries: %+v, %v", f.rpcs(rpc), r, err)
+					r, err := c.Do(ctx, event("e"), handlerReturning(Completion{}, nil), WithWait(wait))
+					if r.Applied != v.Opens || f.rpcCount(rpc) < len(replies) {
+						t.Errorf("after %d tries, Do = %+v, %v; want applied = %t after at least %d", f.rpcCount(rpc), r, err, v.Opens, len(replies))
 					}
 				})
 			})
@@ -117,23 +120,25 @@ func TestFailOpenAfterRetries(t *testing.T) {
 	}
 }
 
-func TestFailOpenOnKnownKeys(t *testing.T) {
+// Each case lists what the client saw of an event before an outage, such as IN_DOUBT. That can
+// forbid an unprotected run, whether the server is unreachable or responds UNPROTECTED.
+func TestFailingOpenOnSeenEventsMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	for _, v := range loadFailOpen(t).Known {
 		for _, reachable := range []bool{false, true} {
 			t.Run(fmt.Sprint(v.Seen, v.AfterMs, reachable), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c, f := failingOpen(t)
-					defer f.up()
+					c, f := newFailOpenClient(t)
+					defer f.endOutage()
 					for _, seen := range v.Seen {
-						f.show(t, c, seen)
+						f.deliverWithState(t, c, seen)
 					}
 					time.Sleep(time.Duration(v.AfterMs) * time.Millisecond)
-					if f.decides("UNPROTECTED"); !reachable {
-						f.down()
+					if f.forceDecision("UNPROTECTED"); !reachable {
+						f.startOutage()
 					}
-					if r, err := c.Do(t.Context(), event("e"), returns(Completion{}, nil)); r.Applied != v.Opens || r.Accepted != v.Opens {
-						t.Errorf("%+v, %v", r, err)
+					if r, err := c.Do(t.Context(), event("e"), handlerReturning(Completion{}, nil)); r.Applied != v.Opens || r.Accepted != v.Opens {
+						t.Errorf("Do = %+v, %v; want applied and accepted = %t", r, err, v.Opens)
 					}
 				})
 			})
@@ -141,8 +146,8 @@ func TestFailOpenOnKnownKeys(t *testing.T) {
 	}
 }
 
-// show delivers the event once, so that the client observes the named state.
-func (f *fake) show(t *testing.T, c *Client, seen string) {
+// deliverWithState delivers the event once, so that the client observes the named state.
+func (f *fakeServer) deliverWithState(t *testing.T, c *Client, seen string) {
 	t.Helper()
 	f.mu.Lock()
 	clear(f.mu.records)
@@ -150,27 +155,27 @@ func (f *fake) show(t *testing.T, c *Client, seen string) {
 	handler := mustNotRun(t)
 	switch seen {
 	case "RELEASED":
-		seen, handler = "GRANTED", returns(Completion{}, Retryable(os.ErrClosed))
+		seen, handler = "GRANTED", handlerReturning(Completion{}, Retryable(os.ErrClosed))
 	case "PENDING":
-		seen, handler = "GRANTED", returns(Completion{}, nil)
-		f.fail(func(_ context.Context, rpc string) error {
+		seen, handler = "GRANTED", handlerReturning(Completion{}, nil)
+		f.setBeforeRPC(func(_ context.Context, rpc string) error {
 			if rpc == "BatchComplete" {
-				return unavailable(t, true)
+				return storeUnavailableError(t, true)
 			}
 			return nil
 		})
 	}
-	f.decides(seen)
+	f.forceDecision(seen)
 	if r, _ := c.Do(t.Context(), event("e"), handler); r.Accepted {
-		t.Fatalf("%s: %+v", seen, r)
+		t.Fatalf("%s: Do = %+v, want it not accepted", seen, r)
 	}
 }
 
-// decides overrides the decision of every claim.
-func (f *fake) decides(name string) {
+// forceDecision overrides the decision of every claim.
+func (f *fakeServer) forceDecision(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.edit = func(m proto.Message) {
+	f.editReply = func(m proto.Message) {
 		if r, ok := m.(*warifuv1.BatchClaimResponse); ok {
 			r.GetResults()[0].GetClaim().Decision = warifuv1.Decision(warifuv1.Decision_value["DECISION_"+name])
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// refusal is a call of which one thing is wrong, and what is said of it.
+// refusal is a vector that all SDKs share: a call with one invalid argument, and the expected error.
 type refusal struct {
 	Name       string `json:"name"`
 	Call       string `json:"call"`
@@ -34,7 +34,7 @@ type refusal struct {
 	Error      string `json:"error"`
 }
 
-// badOptions are faults of a new client's arguments.
+// badOptions is a vector of invalid client options, and the expected error.
 type badOptions struct {
 	Name    string `json:"name"`
 	Options struct {
@@ -60,7 +60,7 @@ type refusalFile struct {
 	Options  []badOptions `json:"options"`
 }
 
-func refusals(t *testing.T) refusalFile {
+func loadRefusalVectors(t *testing.T) refusalFile {
 	t.Helper()
 	text, err := os.ReadFile("../vectors/refusals.json")
 	if err != nil {
@@ -73,18 +73,18 @@ func refusals(t *testing.T) refusalFile {
 		t.Fatal(err)
 	}
 	if file.Format != 1 || len(file.Refusals) == 0 || len(file.Options) == 0 {
-		t.Fatalf("format %d, %d refusals, %d options", file.Format, len(file.Refusals), len(file.Options))
+		t.Fatalf("format %d with %d refusals and %d options, want format 1 and some of each", file.Format, len(file.Refusals), len(file.Options))
 	}
 	return file
 }
 
-// refusalKinds are the words that all languages have for the errors.
+// refusalKinds maps the vectors' error names to this SDK's errors.
 var refusalKinds = map[string]error{
 	"INVALID": warifu.ErrInvalid, "UNAUTHENTICATED": warifu.ErrUnauthenticated, "STALE": warifu.ErrStale,
 	"RESULT_CONFLICT": warifu.ErrResultConflict, "ATTEMPT_ENDED": warifu.ErrAttemptEnded, "CLOSED": warifu.ErrClosed,
 }
 
-func TestRefusalsAreTheVectors(t *testing.T) {
+func TestErrorsOfInvalidCallsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	url := srv.Listen()
@@ -98,7 +98,7 @@ func TestRefusalsAreTheVectors(t *testing.T) {
 	}
 	client, closed := open(srv.APIKey), open(srv.APIKey)
 	_ = closed.Close()
-	for _, r := range refusals(t).Refusals { // one after the other: a field is named with its place in the batch
+	for _, r := range loadRefusalVectors(t).Refusals { // sequential, because an error names the item's index in its batch
 		c := client
 		switch r.Set {
 		case "api_key":
@@ -106,11 +106,11 @@ func TestRefusalsAreTheVectors(t *testing.T) {
 		case "closed":
 			c = closed
 		}
-		b := good()
-		if err := b.spoil(t, client, &r); err != nil {
+		args := validCallArgs()
+		if err := args.invalidate(t, client, &r); err != nil {
 			t.Fatalf("%s: %v", r.Name, err)
 		}
-		r.check(t, b.make(t.Context(), c, r.Call))
+		r.check(t, args.invoke(t.Context(), c, r.Call))
 	}
 }
 
@@ -118,7 +118,7 @@ func (r *refusal) check(t *testing.T, err error) {
 	t.Helper()
 	e, ok := errors.AsType[*warifu.Error](err)
 	if !ok {
-		t.Errorf("%s: %T: %v", r.Name, err, err)
+		t.Errorf("%s: error is %T: %v, want a *warifu.Error", r.Name, err, err)
 		return
 	}
 	kind, known := refusalKinds[r.Kind]
@@ -132,12 +132,12 @@ func (r *refusal) check(t *testing.T, err error) {
 		t.Errorf("%s: %q: reason %q, field %q, limit %q, state %q, not applied %v; want\n%q", r.Name, text, e.Reason, e.Field, e.Limit, state, e.NotApplied, r.Error)
 	}
 	if (e.RequestID != "") != (r.Reason != "") {
-		t.Errorf("%s: request ID %q, reason %q", r.Name, e.RequestID, e.Reason)
+		t.Errorf("%s: request ID %q with reason %q, want both or neither", r.Name, e.RequestID, e.Reason)
 	}
 }
 
-// bad is all that a call takes, of which one thing is to be spoiled.
-type bad struct {
+// callArgs holds the arguments of every kind of call.
+type callArgs struct {
 	event      warifu.Event
 	grant      warifu.Grant
 	completion warifu.Completion
@@ -149,16 +149,17 @@ type bad struct {
 type firstRefusalError struct{ error }
 type secondRefusalError struct{ error }
 
-func good() *bad {
+func validCallArgs() *callArgs {
 	id := uuid.NewString()
-	return &bad{
+	return &callArgs{
 		event:      warifu.Event{Consumer: "inventory", ID: id, Digests: []warifu.Digest{{Scheme: "raw/v1", Value: []byte{1}}}},
 		grant:      warifu.Grant{Consumer: "inventory", EventID: id, AttemptID: uuid.NewString(), Fence: 1},
 		completion: warifu.Completion{Body: []byte("done"), ContentType: "text/plain"},
 	}
 }
 
-func (b *bad) spoil(t *testing.T, c *warifu.Client, r *refusal) error {
+// invalidate changes the one argument that the vector names.
+func (b *callArgs) invalidate(t *testing.T, c *warifu.Client, r *refusal) error {
 	t.Helper()
 	text := strings.Repeat(r.Text, max(1, r.Times))
 	if r.IllFormed {
@@ -208,27 +209,27 @@ func (b *bad) spoil(t *testing.T, c *warifu.Client, r *refusal) error {
 	case "rejections_twice":
 		b.rejections = []warifu.RejectionKind{warifu.Rejection[firstRefusalError](text), warifu.Rejection[secondRefusalError](text)}
 	case "released", "completed":
-		return b.end(t.Context(), c, r.Set)
+		return b.endAttempt(t.Context(), c, r.Set)
 	default:
-		t.Fatalf("nobody knows how to set %s", r.Set)
+		t.Fatalf("the vector sets the unknown argument %s", r.Set)
 	}
 	return nil
 }
 
-// end has the event granted, and the attempt ended.
-func (b *bad) end(ctx context.Context, c *warifu.Client, write string) error {
-	answer, err := c.Claim(ctx, b.event)
+// endAttempt claims the event, and then releases or completes the grant.
+func (b *callArgs) endAttempt(ctx context.Context, c *warifu.Client, write string) error {
+	claim, err := c.Claim(ctx, b.event)
 	if err != nil {
 		return err
 	}
-	b.grant, b.opts = answer.Grant, []warifu.ClaimOption{warifu.WithAttemptID(answer.Grant.AttemptID)}
+	b.grant, b.opts = claim.Grant, []warifu.ClaimOption{warifu.WithAttemptID(claim.Grant.AttemptID)}
 	if write == "released" {
 		return c.Release(ctx, b.grant)
 	}
 	return c.Complete(ctx, b.grant, warifu.Completion{Body: []byte("another")})
 }
 
-func (b *bad) make(ctx context.Context, c *warifu.Client, call string) (err error) {
+func (b *callArgs) invoke(ctx context.Context, c *warifu.Client, call string) (err error) {
 	switch call {
 	case "claim":
 		_, err = c.Claim(ctx, b.event, b.opts...)
@@ -249,18 +250,18 @@ func (b *bad) make(ctx context.Context, c *warifu.Client, call string) (err erro
 			return warifu.Completion{}, errors.New("the handler ran")
 		}, warifu.WithRejections(b.rejections...))
 	default:
-		err = errors.New("nobody knows the call " + call)
+		err = errors.New("unknown call " + call)
 	}
 	return err
 }
 
-func TestOptionsAreRefusedAsTheVectorsSay(t *testing.T) {
+func TestErrorsOfInvalidOptionsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	policies := map[string]warifu.FailurePolicy{
 		"AS_DECLARED": warifu.AsDeclared, "FAIL_CLOSED": warifu.FailClosed, "FAIL_OPEN": warifu.FailOpen, "": warifu.AsDeclared,
 	}
 	ms := func(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
-	for _, b := range refusals(t).Options {
+	for _, b := range loadRefusalVectors(t).Options {
 		o := &b.Options
 		policy, known := policies[o.FailurePolicy]
 		if !known {

@@ -10,7 +10,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// The retry of the first claim waits again, so no response shows that the server is healthy.
+// Both claims time out, as on a dead connection. The first one's retry then waits on the server,
+// so no response shows that the server is healthy before the second one times out.
 func TestWaitingClaimsOnOneDeadConnectionDoNotFailOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -29,7 +30,7 @@ func TestWaitingClaimsOnOneDeadConnectionDoNotFailOpen(t *testing.T) {
 		for _, e := range events {
 			claims.Go(func() {
 				if c, err := client.Claim(t.Context(), e, warifu.WithWait(10*time.Second)); err != nil || c.Decision != warifu.InProgress {
-					t.Errorf("%s: got %v, %v", e.ID, c.Decision, err)
+					t.Errorf("%s: Claim = %v, %v; want InProgress", e.ID, c.Decision, err)
 				}
 			})
 			time.Sleep(2 * time.Second)

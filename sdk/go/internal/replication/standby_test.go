@@ -31,7 +31,7 @@ type primary struct {
 	app   *pgxpool.Pool // waits for it
 }
 
-func check(t *testing.T, err error) {
+func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -46,16 +46,16 @@ func newPrimary(t *testing.T, roles string) *primary {
 	p := &primary{url: server.URL()}
 	var err error
 	p.admin, err = pgxpool.New(t.Context(), p.url)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(p.admin.Close)
 	in, err := inbox.DDL("postgres", "")
-	check(t, err)
+	must(t, err)
 	out, err := outbox.DDL("postgres", "")
-	check(t, err)
+	must(t, err)
 	_, err = p.admin.Exec(t.Context(), in+out+"CREATE ROLE app IN ROLE pg_read_all_data, pg_write_all_data"+roles)
-	check(t, err)
+	must(t, err)
 	p.app, err = pgxpool.New(t.Context(), p.url+"&synchronous_commit=on&role=app")
-	check(t, err)
+	must(t, err)
 	t.Cleanup(p.app.Close)
 	return p
 }
@@ -69,11 +69,11 @@ func (p *primary) returnsRow(t *testing.T, query string) bool {
 	return tag.RowsAffected() > 0
 }
 
-// standby connects pg_receivewal, which acknowledges WAL like a standby.
-func (p *primary) standby(t *testing.T) *subprocess.Process {
+// startStandby connects pg_receivewal, which acknowledges WAL like a standby.
+func (p *primary) startStandby(t *testing.T) *subprocess.Process {
 	t.Helper()
 	var bin string
-	check(t, p.admin.QueryRow(t.Context(), "SELECT setting FROM pg_config WHERE name = 'BINDIR'").Scan(&bin))
+	must(t, p.admin.QueryRow(t.Context(), "SELECT setting FROM pg_config WHERE name = 'BINDIR'").Scan(&bin))
 	receiver := subprocess.MustStart(t, subprocess.Command(filepath.Join(bin, "pg_receivewal"), "--synchronous", "--no-loop", "-D", t.TempDir(), "-d", p.url))
 	receiver.MustAwait(t, "to become the synchronous standby", func() bool {
 		return p.returnsRow(t, "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'")
@@ -83,8 +83,9 @@ func (p *primary) standby(t *testing.T) *subprocess.Process {
 
 const cancelWaits = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
-// cancelling cancels every replication wait while do runs.
-func (p *primary) cancelling(t *testing.T, do func()) {
+// A canceled wait makes COMMIT succeed although the standby has not confirmed it.
+// cancelWaitsDuring cancels every replication wait while do runs.
+func (p *primary) cancelWaitsDuring(t *testing.T, do func()) {
 	t.Helper()
 	var stop atomic.Bool
 	var wg sync.WaitGroup
@@ -98,29 +99,29 @@ func (p *primary) cancelling(t *testing.T, do func()) {
 	do()
 }
 
-// outages runs test once for each way to lose the standby.
-func outages(t *testing.T, test func(t *testing.T, p *primary, repair func())) {
+// forEachStandbyOutage runs test once for each way to lose the standby.
+func forEachStandbyOutage(t *testing.T, test func(t *testing.T, p *primary, repair func())) {
 	t.Helper()
 	t.Run("disconnected, ordinary role", func(t *testing.T) {
 		t.Parallel()
 		p := newPrimary(t, "")
-		test(t, p, func() { p.standby(t) })
+		test(t, p, func() { p.startStandby(t) })
 	})
 	t.Run("stalled, role reads statistics", func(t *testing.T) {
 		t.Parallel()
 		p := newPrimary(t, ", pg_read_all_stats")
-		standby := p.standby(t)
-		check(t, standby.Signal(syscall.SIGSTOP))
+		standby := p.startStandby(t)
+		must(t, standby.Signal(syscall.SIGSTOP))
 		_, err := syscall.Wait4(standby.PID(), nil, syscall.WUNTRACED, nil)
-		check(t, err)
-		test(t, p, func() { check(t, standby.Signal(syscall.SIGCONT)) })
+		must(t, err)
+		test(t, p, func() { must(t, standby.Signal(syscall.SIGCONT)) })
 	})
 }
 
 func newInbox(t *testing.T) *inbox.Inbox {
 	t.Helper()
 	in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour, Attempts: 1})
-	check(t, err)
+	must(t, err)
 	return in
 }
 
@@ -132,7 +133,7 @@ func deliver[T any](t *testing.T, db sqltx.DB[T], id string) (warifu.Result, err
 
 func TestRunAcceptsOnlyReplicatedCommits(t *testing.T) {
 	t.Parallel()
-	outages(t, func(t *testing.T, p *primary, repair func()) {
+	forEachStandbyOutage(t, func(t *testing.T, p *primary, repair func()) {
 		t.Helper()
 		db := stdlib.OpenDBFromPool(p.app)
 		t.Cleanup(func() { _ = db.Close() })
@@ -140,7 +141,7 @@ func TestRunAcceptsOnlyReplicatedCommits(t *testing.T) {
 			"pgx":          func(id string) (warifu.Result, error) { return deliver(t, sqltx.PostgresDB(p.app), id) },
 			"database/sql": func(id string) (warifu.Result, error) { return deliver(t, sqltx.PostgresSQLDB(db, nil), id) },
 		}
-		p.cancelling(t, func() {
+		p.cancelWaitsDuring(t, func() {
 			for name, run := range drivers {
 				for _, delivery := range []string{"first", "duplicate"} {
 					// A late cancel request can fail another statement instead.
@@ -157,26 +158,27 @@ func TestRunAcceptsOnlyReplicatedCommits(t *testing.T) {
 		repair()
 		for name, run := range drivers {
 			if r, err := run(name); err != nil || !r.Replayed {
-				t.Errorf("%s, duplicate: %+v, %v", name, r, err)
+				t.Errorf("%s: duplicate after the repair = %+v, %v; want a replay", name, r, err)
 			}
 			if r, err := run(name + " new"); err != nil || !r.Applied {
-				t.Errorf("%s, new event: %+v, %v", name, r, err)
+				t.Errorf("%s: new event after the repair = %+v, %v; want it applied", name, r, err)
 			}
 		}
 	})
 }
 
+// The original commit may not be replicated yet, so the duplicate must not be acknowledged sooner.
 func TestCommitOfDuplicateWaitsForStandby(t *testing.T) {
 	t.Parallel()
 	p := newPrimary(t, "")
 	_, err := deliver(t, sqltx.PostgresDB(p.admin), "E1")
-	check(t, err)
+	must(t, err)
 	tx, err := p.app.Begin(t.Context())
-	check(t, err)
+	must(t, err)
 	r, err := newInbox(t).Apply(t.Context(), sqltx.Postgres(tx), warifu.Event{Consumer: "c", ID: "E1"},
 		func(context.Context) (warifu.Completion, error) { return warifu.Completion{}, nil })
 	if err != nil || !r.Replayed {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("Apply = %+v, %v; want a replay", r, err)
 	}
 	committed := make(chan error, 1)
 	go func() { committed <- tx.Commit(t.Context()) }()
@@ -186,8 +188,8 @@ func TestCommitOfDuplicateWaitsForStandby(t *testing.T) {
 		}
 		return p.returnsRow(t, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 	})
-	p.standby(t)
-	check(t, <-committed)
+	p.startStandby(t)
+	must(t, <-committed)
 }
 
 type broker struct{ published atomic.Int64 }
@@ -199,23 +201,23 @@ func (b *broker) Publish(_ context.Context, messages []outbox.Message) []error {
 
 func TestRelayPublishesOnlyReplicatedEvents(t *testing.T) {
 	t.Parallel()
-	outages(t, func(t *testing.T, p *primary, repair func()) {
+	forEachStandbyOutage(t, func(t *testing.T, p *primary, repair func()) {
 		t.Helper()
 		box, err := outbox.New(outbox.Config{})
-		check(t, err)
+		must(t, err)
 		tx, err := p.admin.Begin(t.Context())
-		check(t, err)
+		must(t, err)
 		_, err = box.Write(t.Context(), sqltx.Postgres(tx), outbox.Event{ID: `a "b", \c`, Topic: "t"})
-		check(t, errors.Join(err, tx.Commit(t.Context())))
+		must(t, errors.Join(err, tx.Commit(t.Context())))
 		var b broker
 		relay, err := outbox.NewRelay(outbox.RelayConfig{
 			Outbox: box, DB: sqltx.Postgres(p.app), Publisher: &b, Poll: time.Millisecond, PublishTimeout: time.Second, Lease: 5 * time.Second,
 		})
-		check(t, err)
+		must(t, err)
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)
 		wg.Go(func() { _ = relay.Run(t.Context()) })
-		p.cancelling(t, func() {
+		p.cancelWaitsDuring(t, func() {
 			poll.Eventually(t, "the relay to fail or publish", func() bool { return relay.Stats().Failures >= 2 || b.published.Load() > 0 })
 		})
 		if b.published.Load() > 0 {

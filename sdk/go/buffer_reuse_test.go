@@ -13,32 +13,32 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
-// lateRPC is a transport that looks at a message when the gate opens.
-type lateRPC struct {
+// gatedRPC does not read a request until its gate is closed.
+type gatedRPC struct {
 	warifuv1connect.ClaimServiceClient
 	gate chan struct{}
 }
 
-func (l *lateRPC) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
+func (l *gatedRPC) BatchClaim(ctx context.Context, r *warifuv1.BatchClaimRequest) (*warifuv1.BatchClaimResponse, error) {
 	<-l.gate
 	return l.ClaimServiceClient.BatchClaim(ctx, r)
 }
 
-func (l *lateRPC) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
+func (l *gatedRPC) BatchComplete(ctx context.Context, r *warifuv1.BatchCompleteRequest) (*warifuv1.BatchCompleteResponse, error) {
 	<-l.gate
 	return l.ClaimServiceClient.BatchComplete(ctx, r)
 }
 
-// A caller whose context ends has its memory back, whatever is still on its way.
-func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
+// The request is still queued when the call returns. It must not see the caller's later writes.
+func TestCallerMayReuseItsBuffersAfterACanceledCall(t *testing.T) {
 	t.Parallel()
 	const attempt = "7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11"
 	for name, call := range map[string]func(context.Context, *Client, Grant, *Event, *Completion) error{
 		"claim": func(ctx context.Context, c *Client, _ Grant, e *Event, _ *Completion) error {
-			return second(c.Claim(ctx, *e, WithAttemptID(attempt)))
+			return errOf(c.Claim(ctx, *e, WithAttemptID(attempt)))
 		},
 		"record": func(ctx context.Context, c *Client, _ Grant, e *Event, done *Completion) error {
-			return second(c.Record(ctx, *e, *done, WithAttemptID(attempt)))
+			return errOf(c.Record(ctx, *e, *done, WithAttemptID(attempt)))
 		},
 		"complete": func(ctx context.Context, c *Client, g Grant, _ *Event, done *Completion) error {
 			return c.Complete(ctx, g, *done)
@@ -47,8 +47,8 @@ func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := setup(t)
-				e, done := digested("e", "content"), Completion{Body: []byte("body"), Metadata: map[string]string{"k": "v"}}
+				c, f := newClientAndFake(t)
+				e, done := eventWithDigest("e", "content"), Completion{Body: []byte("body"), Metadata: map[string]string{"k": "v"}}
 				digest := bytes.Clone(e.Digests[0].Value)
 				held := Claim{}
 				if name == "complete" {
@@ -57,15 +57,15 @@ func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				late := &lateRPC{c.requests.conn.RPC, make(chan struct{})}
+				late := &gatedRPC{c.requests.conn.RPC, make(chan struct{})}
 				c.requests.conn.RPC = late
 				ctx, cancel := context.WithCancel(t.Context())
-				left := make(chan error, 1)
-				go func() { left <- call(ctx, c, held.Grant, &e, &done) }()
+				result := make(chan error, 1)
+				go func() { result <- call(ctx, c, held.Grant, &e, &done) }()
 				synctest.Wait()
 				cancel()
-				if err := <-left; !errors.Is(err, context.Canceled) || !errors.Is(err, ErrOutcomeUnknown) {
-					t.Errorf("error: %v", err)
+				if err := <-result; !errors.Is(err, context.Canceled) || !errors.Is(err, ErrOutcomeUnknown) {
+					t.Errorf("call = %v, want context.Canceled with an unknown outcome", err)
 				}
 				clear(e.Digests[0].Value)
 				clear(done.Body)
@@ -76,16 +76,16 @@ func TestCallersMemoryIsItsOwnAgain(t *testing.T) {
 				if !bytes.Equal(rec.digest, digest) {
 					t.Errorf("digest %x, want %x", rec.digest, digest)
 				}
-				if kept := rec.done; name != "claim" && (string(kept.GetResult()) != "body" || len(kept.GetMetadata()) != 1 || kept.GetMetadata()["k"] != "v") {
-					t.Errorf("kept: %v", kept)
+				if stored := rec.completion; name != "claim" && (string(stored.GetResult()) != "body" || len(stored.GetMetadata()) != 1 || stored.GetMetadata()["k"] != "v") {
+					t.Errorf("stored completion = %v, want the original body and metadata", stored)
 				}
 			})
 		})
 	}
 }
 
-// Digests share one buffer, which is used again with the message.
-func TestDigestsDoNotRunIntoEachOther(t *testing.T) {
+// A request's digests share one buffer, which is reused with the request.
+func TestDigestsInAReusedBufferDoNotOverlap(t *testing.T) {
 	t.Parallel()
 	var item claimItem
 	s := newClaimSettings(nil)
@@ -101,16 +101,15 @@ func TestDigestsDoNotRunIntoEachOther(t *testing.T) {
 		}
 		for n, v := range values {
 			if string(ds[n].GetValue()) != v || ds[n].GetScheme() != "s-"+v || cap(ds[n].GetValue()) != len(v) {
-				t.Errorf("digest %d of %q: %v", n, values, ds[n])
+				t.Errorf("digest %d of %q = %v, want its own scheme and value, with no spare capacity", n, values, ds[n])
 			}
 		}
 		item.reset()
 	}
 }
 
-// TestCompletionsLeaveNothingBehind: a call that is used again sends nothing of the
-// completion before, and what it leaves is what was sent.
-func TestCompletionsLeaveNothingBehind(t *testing.T) {
+// The test also checks that the result that the client keeps locally equals the one that it sent.
+func TestReusedRequestSendsOnlyTheCurrentCompletion(t *testing.T) {
 	t.Parallel()
 	var item completeItem
 	for _, c := range []struct {
@@ -129,9 +128,9 @@ func TestCompletionsLeaveNothingBehind(t *testing.T) {
 		if want := c.done.message(c.omit); !proto.Equal(sent, want) {
 			t.Errorf("sent %v, want %v", sent, want)
 		}
-		left, want := c.done.storedOmitting(c.omitted), storedOf(sent)
-		if left.Outcome != want.Outcome || left.Omitted != want.Omitted || !bytes.Equal(left.Body, want.Body) || left.ContentType != want.ContentType {
-			t.Errorf("left %+v, want %+v", left, want)
+		local, want := c.done.storedOmitting(c.omitted), storedOf(sent)
+		if local.Outcome != want.Outcome || local.Omitted != want.Omitted || !bytes.Equal(local.Body, want.Body) || local.ContentType != want.ContentType {
+			t.Errorf("local result = %+v, want %+v", local, want)
 		}
 		item.reset()
 	}
