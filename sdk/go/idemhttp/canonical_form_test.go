@@ -18,6 +18,7 @@ func TestFormDigestIsStable(t *testing.T) {
 	part := func(name string) string {
 		return "--x\r\nContent-Disposition: form-data; name=\"" + name + "\"\r\n\r\nv\r\n"
 	}
+	// An empty want means that the body has no form digest.
 	for name, c := range map[string]struct{ contentType, body, want string }{
 		"urlencoded":      {urlencoded, "b=x+y&&a", "630e31bf9dd43ddbe34629c283484c293901b0d51f518d9019bc9f5c1a83e50b"},
 		"multipart":       {multipart, part("b") + part("a") + "--x--\r\n", "cb34f5f568c5c286d4ebd32a4988c0cb9e48885c4df5236bbae8ac1e9e826e50"},
@@ -28,7 +29,7 @@ func TestFormDigestIsStable(t *testing.T) {
 		"too many fields": {urlencoded, strings.Repeat("a&", formFieldsMax) + "a", ""},
 	} {
 		got := "no claim"
-		m := over(t, backendFunc(func(_ context.Context, e warifu.Event, _ warifu.Handler) (warifu.Result, error) {
+		m := newMiddleware(t, backendFunc(func(_ context.Context, e warifu.Event, _ warifu.Handler) (warifu.Result, error) {
 			got = ""
 			for _, d := range e.Digests {
 				if d.Scheme == "http-form-sha256/v1" {
@@ -37,7 +38,7 @@ func TestFormDigestIsStable(t *testing.T) {
 			}
 			return warifu.Result{}, warifu.ErrInProgress
 		}), nil)
-		wantStatus(t, post(m.Wrap(created()), "/orders?q=1", c.body, with("Content-Type", c.contentType)), http.StatusConflict)
+		wantStatus(t, post(m.Wrap(createdHandler()), "/orders?q=1", c.body, withHeader("Content-Type", c.contentType)), http.StatusConflict)
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

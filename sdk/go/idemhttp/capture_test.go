@@ -19,21 +19,21 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// reply is a response that was read to its end, or as far as it went.
-type reply struct {
+// readResponse is a response whose body was read to its end, or to the first error.
+type readResponse struct {
 	*http.Response // closed
 
 	text string
-	err  error // of reading
+	err  error // from reading the body
 }
 
-// serve runs h behind a real connection. What it returns sends a request and reads
-// the response, after watch has seen it.
-func serve(t *testing.T, h http.Handler, watch func(*http.Response)) func(edits ...edit) reply {
+// serveOnSocket runs h behind a real connection, and returns a function that sends it a request.
+// That function passes the response to watch, if set, and then reads the rest of its body.
+func serveOnSocket(t *testing.T, h http.Handler, watch func(*http.Response)) func(edits ...requestEdit) readResponse {
 	t.Helper()
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
-	return func(edits ...edit) reply {
+	return func(edits ...requestEdit) readResponse {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, srv.URL+"/orders", strings.NewReader("x"))
 		if err != nil {
 			t.Fatal(err)
@@ -52,37 +52,37 @@ func serve(t *testing.T, h http.Handler, watch func(*http.Response)) func(edits 
 			watch(resp)
 		}
 		body, err := io.ReadAll(resp.Body)
-		return reply{resp, string(body), err}
+		return readResponse{resp, string(body), err}
 	}
 }
 
-// Complaint 28: a response that is too large is sent whole, once, and what is
-// replayed says that it is done, and that the body is missing.
-func TestResponsesAtTheLimit(t *testing.T) {
+// The first client gets the whole body. A retry gets the status and Location, and a header that
+// marks the body as omitted.
+func TestOversizedResponseIsSentWholeButReplayedWithoutItsBody(t *testing.T) {
 	t.Parallel()
 	const limit = 1000
 	srv := warifutest.NewServer(t)
 	srv.Consumer("strict", warifutest.Policy{ResultBytesMax: 512})
 	client := srv.Client()
 	for i, c := range []struct {
-		name     string
-		size     int
-		declared bool
-		consumer string
-		kept     bool
+		name       string
+		size       int
+		declared   bool // the handler sets Content-Length
+		consumer   string
+		bodyStored bool
 	}{
 		{"at the limit", limit, false, consumer, true},
 		{"one over", limit + 1, false, consumer, false},
 		{"one over, declared", limit + 1, true, consumer, false},
 		{"far over", 64 * limit, false, consumer, false},
 		{"far over, declared", 64 * limit, true, consumer, false},
-		{"over the consumer's", limit, false, "strict", false},
+		{"over the consumer's limit", limit, false, "strict", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			m := over(t, client, func(cfg *Config) { cfg.ResponseBytesMax, cfg.Consumer = limit, c.consumer })
+			m := newMiddleware(t, client, func(cfg *Config) { cfg.ResponseBytesMax, cfg.Consumer = limit, c.consumer })
 			body := bytes.Repeat([]byte("b"), c.size)
-			h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+			h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Location", "/orders/1")
 				w.Header().Set("ETag", `"e"`)
 				if c.declared {
@@ -93,53 +93,52 @@ func TestResponsesAtTheLimit(t *testing.T) {
 					part = bytes.ReplaceAll(part, []byte("\n"), []byte("b"))
 					sent := min(len(part), len(body))
 					if n, err := w.Write(body[:sent]); n != sent || err != nil {
-						t.Errorf("write: %d, %v", n, err)
+						t.Errorf("Write = %d, %v; want the whole part written", n, err)
 					}
 					body = body[sent:]
 				}
 			}}
-			do := serve(t, m.Wrap(h), nil)
-			try := key(fmt.Sprintf("k%d", i))
-			resp := do(try)
+			do := serveOnSocket(t, m.Wrap(h), nil)
+			sameKey := withKey(fmt.Sprintf("k%d", i))
+			resp := do(sameKey)
 			if resp.err != nil || resp.text != strings.Repeat("b", c.size) || resp.StatusCode != http.StatusCreated || resp.Header.Get(headerReplayed) != "" {
-				t.Fatalf("first: %d, %d bytes, %v", resp.StatusCode, len(resp.text), resp.err)
+				t.Fatalf("first response: status %d, %d bytes, %v; want 201 with the whole body, not replayed", resp.StatusCode, len(resp.text), resp.err)
 			}
 			if resp.Header.Get(headerKey) == "" || resp.Header.Get(headerExpires) == "" {
-				t.Errorf("first: %v", resp.Header)
+				t.Errorf("first response headers = %v, want the key and its expiry", resp.Header)
 			}
-			resp = do(try)
+			resp = do(sameKey)
 			if resp.err != nil || resp.StatusCode != http.StatusCreated || resp.Header.Get(headerReplayed) != "true" || resp.Header.Get("Location") != "/orders/1" {
-				t.Fatalf("again: %d %v, %v", resp.StatusCode, resp.Header, resp.err)
+				t.Fatalf("retry: status %d, headers %v, %v; want a replayed 201 with the Location", resp.StatusCode, resp.Header, resp.err)
 			}
 			want, omitted := strings.Repeat("b", c.size), ""
-			if !c.kept {
+			if !c.bodyStored {
 				want, omitted = "", "TOO_LARGE"
 			}
-			if resp.text != want || resp.Header.Get(headerOmitted) != omitted || (resp.Header.Get("ETag") != "") != c.kept ||
-				(resp.Header.Get("Content-Type") != "") != c.kept {
-				t.Errorf("again: %d bytes, %v", len(resp.text), resp.Header)
+			if resp.text != want || resp.Header.Get(headerOmitted) != omitted || (resp.Header.Get("ETag") != "") != c.bodyStored ||
+				(resp.Header.Get("Content-Type") != "") != c.bodyStored {
+				t.Errorf("retry: %d bytes, headers %v; want %d bytes, omission %q, and ETag and Content-Type only with a body", len(resp.text), resp.Header, len(want), omitted)
 			}
 			wantRuns(t, h, 1)
 		})
 	}
 }
 
-// An event whose body was too large says so in the books.
-func TestTooLargeInTheBooks(t *testing.T) {
+func TestRecordOfAnOversizedResponseHasOnlyItsLength(t *testing.T) {
 	t.Parallel()
-	m, srv := setup(t, func(c *Config) { c.ResponseBytesMax = 10 })
-	post(m.Wrap(answers(200, strings.Repeat("b", 11))), "/orders", "x")
+	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.ResponseBytesMax = 10 })
+	post(m.Wrap(fixedResponseHandler(200, strings.Repeat("b", 11))), "/orders", "x")
 	r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, "/orders", "k1"))
 	if err != nil || r.Stored.Omitted != warifu.TooLarge || len(r.Stored.Body) > 0 || r.Stored.Metadata[metaLength] != "11" {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("Lookup = %+v, %v; want the body omitted as too large, with length 11", r, err)
 	}
 }
 
-func TestFlushedResponses(t *testing.T) {
+func TestFlushedPartsAreStreamedAndReplayedWhole(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
+	m, _ := newMiddlewareAndServer(t, nil)
 	next := make(chan struct{})
-	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		for i := range 3 {
 			_, _ = fmt.Fprintf(w, "data: %d\n\n", i)
 			if err := http.NewResponseController(w).Flush(); err != nil {
@@ -151,33 +150,32 @@ func TestFlushedResponses(t *testing.T) {
 	}}
 	part := make([]byte, len("data: 0\n\n"))
 	inParts := func(resp *http.Response) {
-		for i := range 3 { // each part comes before the next is made
+		for i := range 3 { // each part must arrive before the handler writes the next
 			if _, err := io.ReadFull(resp.Body, part); err != nil || string(part) != fmt.Sprintf("data: %d\n\n", i) {
-				t.Fatalf("%q, %v", part, err)
+				t.Fatalf("read %q, %v; want part %d", part, err, i)
 			}
 			next <- struct{}{}
 		}
 	}
-	resp := serve(t, m.Wrap(h), inParts)()
+	resp := serveOnSocket(t, m.Wrap(h), inParts)()
 	if resp.err != nil || resp.text != "" || resp.Trailer.Get("X-Sum") != "6" {
-		t.Errorf("%q, %v, trailer %v", resp.text, resp.err, resp.Trailer)
+		t.Errorf("rest of the stream = %q, %v with trailer %v; want no more data and X-Sum 6", resp.text, resp.err, resp.Trailer)
 	}
-	resp = serve(t, m.Wrap(h), nil)()
+	resp = serveOnSocket(t, m.Wrap(h), nil)()
 	if resp.err != nil || resp.text != "data: 0\n\ndata: 1\n\ndata: 2\n\n" || resp.Header.Get(headerReplayed) != "true" || resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" {
-		t.Errorf("%q, %v, %v", resp.text, resp.Header, resp.err)
+		t.Errorf("retry = %q with headers %v, %v; want a replay of all three parts as text/plain", resp.text, resp.Header, resp.err)
 	}
 	wantRuns(t, h, 1)
 }
 
-// A streamed response whose completion is lost is cut off: the client never holds
-// a whole one that is not stored.
-func TestStreamsAreCutWhenTheyAreNotStored(t *testing.T) {
+// A client must never receive a complete response that is not stored.
+func TestStreamIsAbortedIfItsCompletionIsLost(t *testing.T) {
 	t.Parallel()
 	for _, declared := range []bool{false, true} {
 		t.Run(fmt.Sprintf("declared %t", declared), func(t *testing.T) {
 			t.Parallel()
-			m := over(t, lost(warifu.ErrUnavailable), func(c *Config) { c.ResponseBytesMax = 10 })
-			do := serve(t, m.Wrap(&counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+			m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), func(c *Config) { c.ResponseBytesMax = 10 })
+			do := serveOnSocket(t, m.Wrap(&countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 				if declared {
 					w.Header().Set("Content-Length", "16384")
 				}
@@ -185,22 +183,21 @@ func TestStreamsAreCutWhenTheyAreNotStored(t *testing.T) {
 					_, _ = w.Write(make([]byte, 8192))
 				}
 				if _, err := w.Write([]byte("more")); declared && !errors.Is(err, http.ErrContentLength) {
-					t.Errorf("more than was declared: %v", err)
+					t.Errorf("Write beyond Content-Length = %v, want ErrContentLength", err)
 				}
 			}}), nil)
 			if resp := do(); !errors.Is(resp.err, io.ErrUnexpectedEOF) {
-				t.Errorf("%d bytes, %v: the client takes it for whole", len(resp.text), resp.err)
+				t.Errorf("the client read %d bytes with error %v, want ErrUnexpectedEOF", len(resp.text), resp.err)
 			}
 		})
 	}
 }
 
-// A client that is gone in the middle of a stream finds all of it when it is back.
-func TestStreamOutlivesItsClient(t *testing.T) {
+func TestStreamIsStoredWholeAfterItsClientDisconnects(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
+	m, _ := newMiddlewareAndServer(t, nil)
 	w := &brokenWriter{ResponseRecorder: httptest.NewRecorder()}
-	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		for range 3 {
 			if _, err := io.WriteString(w, "part "); err != nil {
 				t.Error(err)
@@ -215,7 +212,7 @@ func TestStreamOutlivesItsClient(t *testing.T) {
 	again := post(m.Wrap(h), "/orders", "x")
 	wantReplay(t, again, true)
 	if again.Body.String() != "part part part " {
-		t.Errorf("%q", again.Body)
+		t.Errorf("replayed body = %q, want all three parts", again.Body)
 	}
 }
 
@@ -223,36 +220,37 @@ type brokenWriter struct{ *httptest.ResponseRecorder }
 
 func (*brokenWriter) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
 
-func TestWriterKeepsTheRules(t *testing.T) {
+// Each handler's response must be the same on the first request and on its replay.
+func TestCapturingWriterFollowsTheResponseWriterContract(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
+	m, _ := newMiddlewareAndServer(t, nil)
 	for i, handle := range []http.HandlerFunc{
 		func(w http.ResponseWriter, _ *http.Request) {
 			if _, ok := w.(http.Hijacker); ok {
-				t.Error("can be hijacked")
+				t.Error("the writer implements http.Hijacker")
 			}
 			if _, _, err := http.NewResponseController(w).Hijack(); !errors.Is(err, http.ErrNotSupported) {
-				t.Errorf("hijack: %v", err)
+				t.Errorf("Hijack = %v, want ErrNotSupported", err)
 			}
-			w.WriteHeader(http.StatusSwitchingProtocols) // there is nothing to switch
+			w.WriteHeader(http.StatusSwitchingProtocols) // ignored, because hijacking is not supported
 			w.WriteHeader(http.StatusAccepted)
-			w.WriteHeader(http.StatusTeapot) // too late
+			w.WriteHeader(http.StatusTeapot) // ignored, because the status is already set
 		},
 		func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusNoContent)
 			if _, err := w.Write([]byte("x")); !errors.Is(err, http.ErrBodyNotAllowed) {
-				t.Errorf("a body of 204: %v", err)
+				t.Errorf("Write after 204 = %v, want ErrBodyNotAllowed", err)
 			}
 		},
 		func(w http.ResponseWriter, _ *http.Request) {
 			n, err := io.Copy(w, struct{ io.Reader }{strings.NewReader("copied")})
 			if n != 6 || err != nil {
-				t.Errorf("copy: %d, %v", n, err)
+				t.Errorf("io.Copy = %d, %v; want 6 bytes", n, err)
 			}
 		},
 		func(http.ResponseWriter, *http.Request) {},
 		func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Length", "99") // a lie that a buffer can mend
+			w.Header().Set("Content-Length", "99") // wrong, but corrected because the body is buffered
 			_, _ = io.WriteString(w, "short")
 		},
 	} {
@@ -265,21 +263,21 @@ func TestWriterKeepsTheRules(t *testing.T) {
 			w := post(m.Wrap(handle), fmt.Sprintf("/orders/%d", i), "x")
 			wantReplay(t, w, n > 0)
 			if w.Code != want.status || w.Body.String() != want.body || w.Header().Get("Content-Length") != want.length {
-				t.Errorf("%d: %d %q %v", i, w.Code, w.Body, w.Header())
+				t.Errorf("handler %d: status %d, body %q, headers %v; want %+v", i, w.Code, w.Body, w.Header(), want)
 			}
 		}
 	}
-	if panics(func() {
+	if recoverFrom(func() {
 		post(m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(99) })), "/99", "x")
 	}) == nil {
-		t.Error("status 99 is stored")
+		t.Error("WriteHeader(99) did not panic, as it does in net/http")
 	}
 }
 
-func TestEarlyHints(t *testing.T) {
+func TestEarlyHintsReachTheClient(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	do := serve(t, m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	m, _ := newMiddlewareAndServer(t, nil)
+	do := serveOnSocket(t, m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Link", "</a.css>; rel=preload")
 		w.WriteHeader(http.StatusEarlyHints)
 		w.WriteHeader(http.StatusCreated)
@@ -293,41 +291,40 @@ func TestEarlyHints(t *testing.T) {
 	}}
 	resp := do(func(r *http.Request) { *r = *r.WithContext(httptrace.WithClientTrace(r.Context(), trace)) })
 	if resp.err != nil || resp.StatusCode != http.StatusCreated {
-		t.Fatal(resp.StatusCode, resp.err)
+		t.Fatalf("status %d, %v; want 201", resp.StatusCode, resp.err)
 	}
 	if receive(t, hints) != http.StatusEarlyHints {
-		t.Error("another hint")
+		t.Error("the informational response was not 103")
 	}
 }
 
-// http.TimeoutHandler inside says 503 while its handler goes on: the key is left,
-// and what the handler writes later goes nowhere. Outside, its deadline holds.
-func TestTimeoutHandler(t *testing.T) {
+// An inner http.TimeoutHandler responds 503 while its handler keeps running. That handler's later
+// writes are discarded.
+func TestInnerTimeoutLeavesTheKeyInFlight(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	goOn, over := make(chan struct{}), make(chan struct{})
+	m, _ := newMiddlewareAndServer(t, nil)
+	resume, finished := make(chan struct{}), make(chan struct{})
 	slow := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
-		<-goOn
+		<-resume
 		_, _ = w.Write([]byte("late"))
-		close(over)
+		close(finished)
 	})
 	w := post(m.Wrap(http.TimeoutHandler(slow, time.Millisecond, "slow")), "/orders", "x")
 	wantStatus(t, w, http.StatusServiceUnavailable)
-	wantProblem(t, post(m.Wrap(created()), "/orders", "x"), &inFlight)
-	close(goOn)
-	receive(t, over)
+	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x"), &inFlight)
+	close(resume)
+	receive(t, finished)
 	if w.Body.String() != "slow" {
-		t.Errorf("%q", w.Body)
+		t.Errorf("body = %q, want only the timeout message", w.Body)
 	}
 }
 
-// What is written after the handler has returned goes nowhere.
-func TestLateWritesAreRefused(t *testing.T) {
+func TestWritesAfterTheHandlerReturnsAreRefused(t *testing.T) {
 	t.Parallel()
 	var late http.ResponseWriter
 	var lateHeader http.Header
-	m := over(t, backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
+	m := newMiddleware(t, backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		_, err := handler(ctx, warifu.Grant{})
 		lateHeader.Set("X-Late", "not stored")
 		return warifu.Result{Applied: true, Accepted: true}, err
@@ -339,6 +336,6 @@ func TestLateWritesAreRefused(t *testing.T) {
 	_, err := late.Write([]byte("late"))
 	flushed := http.NewResponseController(late).Flush()
 	if !errors.Is(err, http.ErrHandlerTimeout) || !errors.Is(flushed, http.ErrHandlerTimeout) || w.Body.String() != "done" || w.Header().Get("X-Late") != "" {
-		t.Errorf("%v, %v, %v %q", err, flushed, w.Header(), w.Body)
+		t.Errorf("Write = %v, Flush = %v, response %v %q; want ErrHandlerTimeout twice and the response unchanged", err, flushed, w.Header(), w.Body)
 	}
 }

@@ -36,10 +36,12 @@ func appCORS(next http.Handler) http.Handler {
 }
 
 func preflight(app http.Handler, method, path, origin string) {
-	post(app, path, "", with("Origin", origin), with("Access-Control-Request-Method", method),
+	post(app, path, "", withHeader("Origin", origin), withHeader("Access-Control-Request-Method", method),
 		func(r *http.Request) { r.Method = http.MethodOptions })
 }
 
+// wantAppCORS checks that the response has the CORS headers that appCORS gives to origin, and also
+// exposes the middleware's Retry-After.
 func wantAppCORS(t *testing.T, w *httptest.ResponseRecorder, origin string) {
 	t.Helper()
 	h, allowed := w.Header(), []string{origin}
@@ -52,30 +54,32 @@ func wantAppCORS(t *testing.T, w *httptest.ResponseRecorder, origin string) {
 		w.Code < 400 && slices.Contains(exposed, "X-Margin") != (origin == shopOrigin) ||
 		!slices.Contains(exposed, "Retry-After") ||
 		allowed != nil && !slices.Contains(headerNamesIn(h, "Vary"), "Origin") {
-		t.Errorf("status %d for %s has headers %v", w.Code, origin, h)
+		t.Errorf("status %d for %s has headers %v, want those of appCORS and Retry-After exposed", w.Code, origin, h)
 	}
 }
 
-func TestCORSOnEitherSide(t *testing.T) {
+// Replays and the middleware's own errors need the CORS headers of the current origin. The CORS
+// handler may be outside the middleware, inside it, or set in Config.CORS.
+func TestReplaysAndErrorsHaveTheApplicationsCORSHeaders(t *testing.T) {
 	t.Parallel()
 	for _, side := range []string{"outside", "inside", "configured"} {
 		t.Run(side, func(t *testing.T) {
 			t.Parallel()
-			m, _ := setup(t, func(c *Config) {
+			m, _ := newMiddlewareAndServer(t, func(c *Config) {
 				if side == "configured" {
 					c.CORS = appCORS
 				}
 			})
-			h := &counted{}
+			h := &countingHandler{}
 			app := m.Wrap(appCORS(h))
 			if side == "outside" {
 				app = appCORS(m.Wrap(h))
 			}
-			send := func(origin, body string, status int, edits ...edit) {
-				if side != "configured" { // there, another replica has answered the preflight
+			send := func(origin, body string, status int, edits ...requestEdit) {
+				if side != "configured" { // with Config.CORS, this replica need not have seen the preflight
 					preflight(app, http.MethodPost, "/orders", origin)
 				}
-				w := post(app, "/orders", body, append(edits, with("Origin", origin))...)
+				w := post(app, "/orders", body, append(edits, withHeader("Origin", origin))...)
 				wantStatus(t, w, status)
 				wantAppCORS(t, w, origin)
 			}
@@ -88,9 +92,9 @@ func TestCORSOnEitherSide(t *testing.T) {
 			for _, origin := range []string{shopOrigin, partnerOrigin, deniedOrigin, shopOrigin} {
 				send(origin, "x", http.StatusCreated)
 				send(origin, "y", http.StatusUnprocessableEntity)
-				send(origin, "x", http.StatusBadRequest, key(""))
+				send(origin, "x", http.StatusBadRequest, withKey(""))
 			}
-			replayed := post(app, "/orders", "x", with("Origin", shopOrigin)).Header()
+			replayed := post(app, "/orders", "x", withHeader("Origin", shopOrigin)).Header()
 			if !slices.Contains(headerNamesIn(replayed, "Access-Control-Expose-Headers"), "X-Order") {
 				t.Errorf("the replay lost the handler's exposed header: %v", replayed)
 			}
@@ -99,30 +103,30 @@ func TestCORSOnEitherSide(t *testing.T) {
 	}
 }
 
-func TestCORSOnAnotherReplica(t *testing.T) {
+func TestStoredCORSHeadersApplyOnlyToTheirOriginAndPolicy(t *testing.T) {
 	t.Parallel()
-	m, srv := setup(t, func(c *Config) { c.AllowHeaders = []string{"Location"} })
-	h := created()
-	post(m.Wrap(appCORS(h)), "/orders", "x", with("Origin", shopOrigin))
-	replica := over(t, srv.Client(), nil).Wrap(appCORS(h))
+	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.AllowHeaders = []string{"Location"} })
+	h := createdHandler()
+	post(m.Wrap(appCORS(h)), "/orders", "x", withHeader("Origin", shopOrigin))
+	replica := newMiddleware(t, srv.Client(), nil).Wrap(appCORS(h))
 	for _, origin := range []string{shopOrigin, deniedOrigin} {
-		wantAppCORS(t, post(replica, "/orders", "x", with("Origin", origin)), origin)
+		wantAppCORS(t, post(replica, "/orders", "x", withHeader("Origin", origin)), origin)
 	}
-	revoked := over(t, srv.Client(), func(c *Config) {
+	revoked := newMiddleware(t, srv.Client(), func(c *Config) {
 		c.CORS = func(next http.Handler) http.Handler { return next }
 	})
-	if got := post(revoked.Wrap(h), "/orders", "x", with("Origin", shopOrigin)).Header(); got.Get("Access-Control-Allow-Origin") != "" {
+	if got := post(revoked.Wrap(h), "/orders", "x", withHeader("Origin", shopOrigin)).Header(); got.Get("Access-Control-Allow-Origin") != "" {
 		t.Errorf("a stored permission overrode the current policy: %v", got)
 	}
 	wantRuns(t, h, 1)
 }
 
-func TestCORSMemory(t *testing.T) {
+func TestPreflightCacheIsPerRouteRevocableAndBounded(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	app := m.Wrap(appCORS(created()))
+	m, _ := newMiddlewareAndServer(t, nil)
+	app := m.Wrap(appCORS(createdHandler()))
 	allowed := func(path string) bool {
-		return post(app, path, "", key(""), with("Origin", shopOrigin)).Header().Get("Access-Control-Allow-Origin") != ""
+		return post(app, path, "", withKey(""), withHeader("Origin", shopOrigin)).Header().Get("Access-Control-Allow-Origin") != ""
 	}
 	preflight(app, http.MethodGet, "/private", shopOrigin)
 	preflight(app, http.MethodPost, "/orders", shopOrigin)

@@ -12,15 +12,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func TestRequestInDoubtCanBeTraced(t *testing.T) {
+func TestRequestInDoubtIsTraceableByEventIDWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	var logs strings.Builder
-	m, srv := setup(t, func(c *Config) {
+	m, srv := newMiddlewareAndServer(t, func(c *Config) {
 		c.Logger, c.Principal = slog.New(slog.NewTextHandler(&logs, nil)), CookiePrincipal("sid")
 	}, warifutest.Policy{Hold: true})
-	app := m.Wrap(answers(http.StatusBadGateway, ""))
+	app := m.Wrap(fixedResponseHandler(http.StatusBadGateway, ""))
 	const target = "/pay/SECRET?token=SECRET"
-	session := with("Cookie", "sid=SECRET")
+	session := withHeader("Cookie", "sid=SECRET")
 	id := post(app, target, "SECRET", session).Header().Get(headerEventID)
 	srv.Clock.Advance(time.Hour)
 	w := post(app, target, "SECRET", session)
@@ -29,27 +29,29 @@ func TestRequestInDoubtCanBeTraced(t *testing.T) {
 	}
 	record := srv.Lookup(consumer, id)
 	if record.Description != (warifu.Description{Operation: "POST /pay/*", Reference: "k1"}) {
-		t.Errorf("description %+v", record.Description)
+		t.Errorf("description = %+v, want the masked route and the key", record.Description)
 	}
 	if strings.Count(logs.String(), "event_id="+id) != 2 || strings.Contains(fmt.Sprint(record, &logs), "SECRET") {
 		t.Errorf("want two log lines with the event ID, and no secret:\n%s%+v", &logs, record)
 	}
 }
 
-func TestPanicHasEventID(t *testing.T) {
+func TestPanicResponseAndLogHaveTheEventID(t *testing.T) {
 	t.Parallel()
 	var logs strings.Builder
-	m, _ := setup(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&logs, nil)) })
+	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&logs, nil)) })
 	w := post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() { http.Error(w, fmt.Sprint(recover()), http.StatusInternalServerError) }()
 		m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("bug") })).ServeHTTP(w, r)
 	}), "/orders", "")
 	if id := EventID("acme", http.MethodPost, "/orders", "k1"); w.Header().Get(headerEventID) != id || !strings.Contains(logs.String(), id) {
-		t.Errorf("headers %v, log %s", w.Header(), &logs)
+		t.Errorf("headers %v and log %s, want the event ID in both", w.Header(), &logs)
 	}
 }
 
-func TestDescriptionOptions(t *testing.T) {
+// A description tells operators which request a record belongs to. It masks path segments that
+// may be secret, and omits a key that contains a credential.
+func TestRecordDescriptionHasTheRouteAndKeyButNoSecrets(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	for _, c := range []struct {
@@ -65,10 +67,10 @@ func TestDescriptionOptions(t *testing.T) {
 		{"/", "/Pay/7?token=a", "/Pay/7", "k1", func(c *Config) { c.Route = func(r *http.Request) string { return r.RequestURI } }},
 	} {
 		mux := http.NewServeMux()
-		mux.Handle(c.pattern, over(t, srv.Client(), c.change).Wrap(created()))
-		id := post(mux, c.path, "", with("Authorization", "Bearer a")).Header().Get(headerEventID)
+		mux.Handle(c.pattern, newMiddleware(t, srv.Client(), c.change).Wrap(createdHandler()))
+		id := post(mux, c.path, "", withHeader("Authorization", "Bearer a")).Header().Get(headerEventID)
 		if got := srv.Lookup(consumer, id).Description; got != (warifu.Description{Operation: "POST " + c.route, Reference: c.reference}) {
-			t.Errorf("%s: description %+v", c.path, got)
+			t.Errorf("%s: description = %+v, want POST %s with reference %q", c.path, got, c.route, c.reference)
 		}
 	}
 }

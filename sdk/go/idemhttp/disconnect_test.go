@@ -98,13 +98,13 @@ func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 		for _, client := range lostClients {
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				m, _ := setup(t, func(c *Config) {
+				m, _ := newMiddlewareAndServer(t, func(c *Config) {
 					if client == "stalls" {
 						c.SlowClientTimeout = 200 * time.Millisecond
 					}
 				})
 				loseClient(t, m, client, respond)
-				wantReplay(t, post(m.Wrap(created()), "/", ""), true)
+				wantReplay(t, post(m.Wrap(createdHandler()), "/", ""), true)
 			})
 		}
 	}
@@ -121,9 +121,9 @@ func endlessCopy(w http.ResponseWriter, _ *http.Request) {
 	abortOn(err)
 }
 
-func impatient(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
+func withShortSlowClientTimeout(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
 
-func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
+func TestEndlessStreamEndsAndCompletesWhenItsClientIsLost(t *testing.T) {
 	t.Parallel()
 	for name, respond := range map[string]http.HandlerFunc{"idle": idleEvents, "busy": endlessCopy} {
 		for _, client := range lostClients {
@@ -132,9 +132,9 @@ func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
 			}
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				m, _ := setup(t, impatient)
+				m, _ := newMiddlewareAndServer(t, withShortSlowClientTimeout)
 				loseClient(t, m, client, respond)
-				retry := post(m.Wrap(created()), "/", "")
+				retry := post(m.Wrap(createdHandler()), "/", "")
 				wantReplay(t, retry, true)
 				if retry.Body.Len() > 0 {
 					t.Errorf("replayed a partial body: %q", retry.Body)
@@ -149,9 +149,9 @@ func TestInterruptedStreamRollsBack(t *testing.T) {
 	backend := backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		_, err := handler(context.WithValue(ctx, txKey{}, true), warifu.Grant{})
 		if err == nil {
-			t.Error("the transaction would commit")
+			t.Error("the handler returned no error, so the transaction would commit")
 		}
 		return warifu.Result{}, err
 	})
-	loseClient(t, over(t, backend, impatient), "leaves early", idleEvents)
+	loseClient(t, newMiddleware(t, backend, withShortSlowClientTimeout), "leaves early", idleEvents)
 }

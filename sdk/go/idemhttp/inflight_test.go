@@ -11,9 +11,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// slowOnce takes d for its first run, whatever happens to its lease.
-func slowOnce(d time.Duration, status int) *counted {
-	h := &counted{}
+// slowOnce takes d and responds with status on its first run, even if it loses its lease.
+// Later runs respond 200 at once.
+func slowOnce(d time.Duration, status int) *countingHandler {
+	h := &countingHandler{}
 	h.handle = func(w http.ResponseWriter, _ *http.Request) {
 		if h.runs.Load() == 1 {
 			time.Sleep(d)
@@ -23,11 +24,13 @@ func slowOnce(d time.Duration, status int) *counted {
 	return h
 }
 
-func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
+// Renewals fail, so the 30s lease expires while the handler runs for 50s. A retry in the same
+// process must not run beside it, even if the server grants the retry a takeover.
+func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		retryAt      time.Duration
-		first, retry int
+		first, retry int // the statuses of the first request and of the retry
 		runs         int32
 	}{
 		"after the loss":            {40 * time.Second, 201, 409, 1},
@@ -39,7 +42,7 @@ func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m, srv := setup(t, func(c *Config) { c.Wait = waitMax })
+				m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Wait = waitMax })
 				srv.Clock.Run()
 				srv.Unavailable(1000, warifutest.CallExtend)
 				srv.Slow(1, 2*time.Second, warifutest.CallClaim) // an early retry is sent before the handler starts
@@ -53,7 +56,7 @@ func TestRetryWhileTheHandlerOutlivesItsLease(t *testing.T) {
 				wantReplay(t, post(m.Wrap(h), "/", ""), true)
 				wantRuns(t, h, c.runs)
 				if n := len(m.backend.mu.keys); n != 0 {
-					t.Errorf("%d keys are still tracked", n)
+					t.Errorf("%d keys are still tracked, want 0", n)
 				}
 			})
 		})
@@ -91,7 +94,7 @@ func TestRetryOfARunningRequestSendsNoClaim(t *testing.T) {
 	t.Parallel()
 	for _, wait := range []time.Duration{0, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			m, srv := setup(t, func(c *Config) { c.Wait = wait })
+			m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Wait = wait })
 			h := slowOnce(20*time.Second, http.StatusCreated)
 			var first sync.WaitGroup
 			defer first.Wait()

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-func TestKeyHeader(t *testing.T) {
+func TestKeyHeaderIsBareOrQuotedPrintableASCII(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		value, key string // "": invalid
@@ -40,11 +40,12 @@ func TestKeyHeader(t *testing.T) {
 	} {
 		key, err := parseKey(c.value)
 		if key != c.key || (err == nil) != (c.key != "") || err != nil && !errors.Is(err, ErrInvalidKey) {
-			t.Errorf("%q: %q, %v; want %q", c.value, key, err, c.key)
+			t.Errorf("parseKey(%q) = %q, %v; want %q", c.value, key, err, c.key)
 		}
 	}
 }
 
+// An accepted key is printable and within the size limit, and parses the same when it is quoted.
 func FuzzKeyHeader(f *testing.F) {
 	for _, s := range []string{`"a"`, "a", `"a\"b"`, `"a\\"`, `"`, `"a";v`, "\x00", `a"`} {
 		f.Add(s)
@@ -55,19 +56,19 @@ func FuzzKeyHeader(f *testing.F) {
 			return
 		}
 		if key == "" || len(key) > keyBytesMax || strings.ContainsFunc(key, notPrintable) {
-			t.Fatalf("%q is the key %q", value, key)
+			t.Fatalf("parseKey(%q) = %q, want a printable key of 1 to keyBytesMax bytes", value, key)
 		}
 		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(key) + `"`
 		if again, err := parseKey(quoted); again != key || err != nil {
-			t.Fatalf("%q is %q, and quoted, %s, it is %q (%v)", value, key, quoted, again, err)
+			t.Fatalf("%q parses to %q, but its quoted form %s parses to %q, %v", value, key, quoted, again, err)
 		}
 		if trimmed := strings.Trim(value, " \t"); trimmed[0] != '"' && trimmed != key {
-			t.Fatalf("%q bare is %q", value, key)
+			t.Fatalf("the bare value %q parses to %q, want it only trimmed", value, key)
 		}
 	})
 }
 
-func TestKeyInBody(t *testing.T) {
+func TestJSONPointerExtractsOnlyUnambiguousStringsAndIntegers(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		pointer, body, key string
@@ -94,7 +95,7 @@ func TestKeyInBody(t *testing.T) {
 		{"/id", `{"id":null,"id":"y"}`, "", ErrInvalidKey},
 		{"/id", `{"id":"x","\u0069d":"y"}`, "", ErrInvalidKey},
 		{"/id", `{"id":""}`, "", ErrInvalidKey},
-		{"/id", `{"id":"a\ud800"}`, "", ErrInvalidKey}, // it and \ud801 would be one key
+		{"/id", `{"id":"a\ud800"}`, "", ErrInvalidKey}, // every lone surrogate would decode to the same key
 		{"/id", `{"id":true}`, "", ErrInvalidKey},
 		{"/id", `{"id":1.0}`, "", ErrInvalidKey},
 		{"/id", `{"id":1e3}`, "", ErrInvalidKey},
@@ -115,9 +116,7 @@ func TestKeyInBody(t *testing.T) {
 	}
 }
 
-// Complaint 21: keys live in headers, bodies, or several places, and their parts
-// must not run together.
-func TestCompositeKeysKeepTheirParts(t *testing.T) {
+func TestCompositeKeyKeepsTheBoundariesOfItsParts(t *testing.T) {
 	t.Parallel()
 	e := Composite(Header("X-Shop"), JSONPointer("/id"))
 	get := func(shop, body string) (string, error) {
@@ -126,28 +125,28 @@ func TestCompositeKeysKeepTheirParts(t *testing.T) {
 	one, err1 := get("ab", `{"id":"c"}`)
 	two, err2 := get("a", `{"id":"bc"}`)
 	if err := errors.Join(err1, err2); err != nil || one == two || one != digest.Key("ab", "c") || one != "2:ab1:c" {
-		t.Errorf("%q and %q, %v", one, two, err)
+		t.Errorf("keys = %q and %q, %v; want 2:ab1:c and a different key", one, two, err)
 	}
 	if _, err := get("ab", `{}`); !errors.Is(err, ErrNoKey) {
-		t.Errorf("a missing part: %v", err)
+		t.Errorf("with a missing part: %v, want ErrNoKey", err)
 	}
 	if _, err := get("", `{"id":"c"}`); !errors.Is(err, ErrInvalidKey) {
-		t.Errorf("an empty part: %v", err)
+		t.Errorf("with an empty part: %v, want ErrInvalidKey", err)
 	}
 	if !e.needsBody || e.header != "" {
-		t.Error("it reads the body, and has no header to echo")
+		t.Error("want the extractor to need the body and have no header to echo")
 	}
 }
 
-func TestKeyFunc(t *testing.T) {
+func TestEmptyKeyFromExtractFuncIsNoKey(t *testing.T) {
 	t.Parallel()
 	e := ExtractFunc(func(*http.Request, []byte) (string, error) { return "", nil })
 	if _, err := e.extract(nil, nil); !errors.Is(err, ErrNoKey) {
-		t.Errorf("an empty key would be everybody's: %v", err)
+		t.Errorf("extract = %v, want ErrNoKey, because all requests would share an empty key", err)
 	}
 }
 
-func TestEventIDsStayApart(t *testing.T) {
+func TestDifferentRequestsGetDifferentEventIDs(t *testing.T) {
 	t.Parallel()
 	seen := map[string][]string{}
 	for _, parts := range [][]string{
@@ -157,7 +156,7 @@ func TestEventIDsStayApart(t *testing.T) {
 	} {
 		id := EventID(parts[0], parts[1], parts[2], parts[3])
 		if seen[id] != nil || len(id) > 512 {
-			t.Errorf("%q is %s, as is %q", parts, id, seen[id])
+			t.Errorf("%q has event ID %s, already used by %q; want a unique ID of at most 512 bytes", parts, id, seen[id])
 		}
 		seen[id] = parts
 	}

@@ -25,23 +25,25 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(testdb.M{M: m}) }
 
 const consumer = "orders-api"
 
-// byAccount is a principal that tests choose; "" is none.
-func byAccount(r *http.Request) (string, error) { return r.Header.Get("X-Account"), nil }
+// principalFromAccountHeader identifies the caller by X-Account. An empty one is an unknown caller.
+func principalFromAccountHeader(r *http.Request) (string, error) {
+	return r.Header.Get("X-Account"), nil
+}
 
-// setup is a middleware over a whole server.
-func setup(t *testing.T, change func(*Config), policies ...warifutest.Policy) (*Middleware, *warifutest.Server) {
+// newMiddlewareAndServer returns a middleware backed by a real Warifu server. The function change
+// edits the default configuration, and may be nil.
+func newMiddlewareAndServer(t *testing.T, change func(*Config), policies ...warifutest.Policy) (*Middleware, *warifutest.Server) {
 	t.Helper()
 	srv := warifutest.NewServer(t)
 	for _, p := range policies {
 		srv.Consumer(consumer, p)
 	}
-	return over(t, srv.Client(), change), srv
+	return newMiddleware(t, srv.Client(), change), srv
 }
 
-// over is a middleware over any backend.
-func over(t *testing.T, b Backend, change func(*Config)) *Middleware {
+func newMiddleware(t *testing.T, b Backend, change func(*Config)) *Middleware {
 	t.Helper()
-	c := Config{Backend: b, Consumer: consumer, Principal: byAccount}
+	c := Config{Backend: b, Consumer: consumer, Principal: principalFromAccountHeader}
 	if change != nil {
 		change(&c)
 	}
@@ -52,27 +54,26 @@ func over(t *testing.T, b Backend, change func(*Config)) *Middleware {
 	return m
 }
 
-// backendFunc is a backend in one function.
+// backendFunc adapts a function to Backend.
 type backendFunc func(ctx context.Context, e warifu.Event, handler warifu.Handler) (warifu.Result, error)
 
 func (f backendFunc) Do(ctx context.Context, e warifu.Event, handler warifu.Handler, _ ...warifu.ClaimOption) (warifu.Result, error) {
 	return f(ctx, e, handler)
 }
 
-// counted is a handler that counts its runs.
-type counted struct {
+type countingHandler struct {
 	runs   atomic.Int32
 	handle http.HandlerFunc
 }
 
-func (h *counted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *countingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.runs.Add(1)
 	h.handle(w, r)
 }
 
-// created answers 201 with the number of the run.
-func created() *counted {
-	h := &counted{}
+// createdHandler responds 201 with a Location header and "created " plus the request's body.
+func createdHandler() *countingHandler {
+	h := &countingHandler{}
 	h.handle = func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -85,21 +86,22 @@ func created() *counted {
 	return h
 }
 
-// answers is a handler with one answer.
-func answers(status int, body string) *counted {
-	return &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+func fixedResponseHandler(status int, body string) *countingHandler {
+	return &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
 	}}
 }
 
-type edit func(*http.Request)
+type requestEdit func(*http.Request)
 
-func with(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
-func key(value string) edit        { return with(headerKey, value) }
+func withHeader(name, value string) requestEdit {
+	return func(r *http.Request) { r.Header.Set(name, value) }
+}
+func withKey(value string) requestEdit { return withHeader(headerKey, value) }
 
-// post sends a request of account "acme" with key "k1", unless it is edited.
-func post(h http.Handler, path, body string, edits ...edit) *httptest.ResponseRecorder {
+// post serves a POST from account "acme" with the Idempotency-Key "k1", unless the edits change that.
+func post(h http.Handler, path, body string, edits ...requestEdit) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(http.MethodPost, path, strings.NewReader(body))
 	r.Header.Set("X-Account", "acme")
 	r.Header.Set(headerKey, "k1")
@@ -118,21 +120,21 @@ func wantStatus(t *testing.T, w *httptest.ResponseRecorder, status int) {
 	}
 }
 
-// wantProblem also checks what every problem has.
+// wantProblem checks that the response is the given RFC 9457 problem, with its standard headers.
 func wantProblem(t *testing.T, w *httptest.ResponseRecorder, p *problem) problemDocument {
 	t.Helper()
 	var d problemDocument
 	if err := json.Unmarshal(w.Body.Bytes(), &d); err != nil {
-		t.Fatalf("status %d is no problem: %v: %s", w.Code, err, w.Body)
+		t.Fatalf("the response with status %d is not a problem document: %v: %s", w.Code, err, w.Body)
 	}
 	if d.Type != problemBase+p.slug || w.Code != d.Status {
 		t.Fatalf("status %d, type %s; want %d, %s", w.Code, d.Type, p.status, p.slug)
 	}
 	if w.Header().Get("Content-Type") != "application/problem+json" || w.Header().Get("Link") != "<"+d.Type+`>; rel="describedby"` {
-		t.Errorf("header %v", w.Header())
+		t.Errorf("headers = %v, want the problem's Content-Type and Link", w.Header())
 	}
 	if got, err := strconv.Atoi(w.Header().Get("Retry-After")); (err == nil) != (p.retryAfterMin > 0) || time.Duration(got)*time.Second < p.retryAfterMin {
-		t.Errorf("Retry-After %q", w.Header().Get("Retry-After"))
+		t.Errorf("Retry-After = %q, want at least %s (absent if 0)", w.Header().Get("Retry-After"), p.retryAfterMin)
 	}
 	return d
 }
@@ -140,38 +142,38 @@ func wantProblem(t *testing.T, w *httptest.ResponseRecorder, p *problem) problem
 func wantReplay(t *testing.T, w *httptest.ResponseRecorder, replayed bool) {
 	t.Helper()
 	if got := w.Header().Get(headerReplayed); (got == "true") != replayed || got == "false" {
-		t.Errorf("%s: %q, want it there: %t", headerReplayed, got, replayed)
+		t.Errorf("%s = %q, want it present = %t", headerReplayed, got, replayed)
 	}
 }
 
-func wantRuns(t *testing.T, h *counted, runs int32) {
+func wantRuns(t *testing.T, h *countingHandler, runs int32) {
 	t.Helper()
 	if got := h.runs.Load(); got != runs {
 		t.Errorf("the handler ran %d times, want %d", got, runs)
 	}
 }
 
-// lost runs the handler and loses its completion.
-func lost(err error) Backend {
+// completionLosingBackend runs the handler, and then fails with err instead of storing the response.
+func completionLosingBackend(err error) Backend {
 	return backendFunc(func(ctx context.Context, e warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		_, handled := handler(ctx, warifu.Grant{Consumer: e.Consumer, EventID: e.ID, Fence: 1})
 		return warifu.Result{Applied: true}, errors.Join(err, handled)
 	})
 }
 
-const patience = 20 * time.Second
+const receiveTimeout = 20 * time.Second
 
-// receive waits for a signal.
+// receive returns the next value of c, or fails the test after receiveTimeout.
 func receive[T any](t *testing.T, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
-		t.Fatal("nothing came")
+	case <-time.After(receiveTimeout):
+		t.Fatal("timed out waiting on a channel")
 		panic("unreachable")
 	}
 }
 
-// quiet is for servers whose clients break off on purpose.
-var quiet = log.New(io.Discard, "", 0)
+// discardLog silences servers whose clients disconnect on purpose.
+var discardLog = log.New(io.Discard, "", 0)

@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// In observe mode every handler runs, and the client only reports each run to the server.
 func observingClient(srv *warifutest.Server) *warifu.Client {
 	return srv.Client(warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.DiscardHandler)))
 }
@@ -19,35 +20,35 @@ func observingClient(srv *warifutest.Server) *warifu.Client {
 func wantObserved(t *testing.T, c *warifu.Client, want warifu.ObserveStats) {
 	t.Helper()
 	if err := c.Close(); err != nil || c.Observed() != want {
-		t.Errorf("%+v, %v; want %+v", c.Observed(), err, want)
+		t.Errorf("stats = %+v, Close = %v; want %+v", c.Observed(), err, want)
 	}
 }
 
-func TestObservedResponsesReplayAfterTheSwitch(t *testing.T) {
+func TestEnforcingMiddlewareReplaysObservedResponses(t *testing.T) {
 	t.Parallel()
-	srv, h, form := warifutest.NewServer(t), created(), with("Content-Type", "application/x-www-form-urlencoded")
+	srv, h, form := warifutest.NewServer(t), createdHandler(), withHeader("Content-Type", "application/x-www-form-urlencoded")
 	for _, step := range []struct {
 		body string
 		want warifu.ObserveStats
 	}{{"a=1&b=2", warifu.ObserveStats{Recorded: 1}}, {"b=2&a=1", warifu.ObserveStats{Duplicates: 1}}, {"a=3", warifu.ObserveStats{Mismatches: 1}}} {
 		c := observingClient(srv)
-		if w := post(over(t, c, nil).Wrap(h), "/orders", step.body, form); w.Code != http.StatusCreated || w.Body.String() != "created "+step.body {
-			t.Errorf("%d %s", w.Code, w.Body)
+		if w := post(newMiddleware(t, c, nil).Wrap(h), "/orders", step.body, form); w.Code != http.StatusCreated || w.Body.String() != "created "+step.body {
+			t.Errorf("observed response = %d %s, want the handler's 201", w.Code, w.Body)
 		}
 		wantObserved(t, c, step.want)
 	}
-	w := post(over(t, srv.Client(), nil).Wrap(h), "/orders", "b=2&a=1", form)
+	w := post(newMiddleware(t, srv.Client(), nil).Wrap(h), "/orders", "b=2&a=1", form)
 	wantReplay(t, w, true)
 	wantRuns(t, h, 3)
 	if w.Body.String() != "created a=1&b=2" || w.Header().Get("Location") != "/orders/1" {
-		t.Errorf("%v %s", w.Header(), w.Body)
+		t.Errorf("replay has headers %v and body %s, want the first observed response", w.Header(), w.Body)
 	}
 }
 
 func TestObservingRefusesNoRequest(t *testing.T) {
 	t.Parallel()
 	c, large := observingClient(warifutest.NewServer(t)), strings.Repeat("x", 100)
-	h := over(t, c, func(c *Config) {
+	h := newMiddleware(t, c, func(c *Config) {
 		c.RequestBytesMax, c.Previous = 10, &Previous{TrailingSlash: AppendSlash}
 		c.Fingerprint = Fingerprint{Scheme: "s", Content: func(_ *http.Request, body []byte) ([]byte, error) {
 			if string(body) == "panics" {
@@ -55,18 +56,18 @@ func TestObservingRefusesNoRequest(t *testing.T) {
 			}
 			return nil, errors.New("no content")
 		}}
-	}).Wrap(created())
+	}).Wrap(createdHandler())
 	for name, r := range map[string]struct {
 		body string
-		edit edit
+		edit requestEdit
 	}{
-		"no key": {"x", func(r *http.Request) { r.Header.Del(headerKey) }}, "bad key": {"x", key(strings.Repeat("k", 2000))},
-		"no caller": {"x", with("X-Account", "")}, "gRPC": {"x", with("Content-Type", "application/grpc")},
-		"large": {large, key("k")}, "large and chunked": {large, func(r *http.Request) { r.ContentLength = -1 }},
-		"fingerprint fails": {"x", key("k")}, "fingerprint panics": {"panics", key("k")},
+		"no key": {"x", func(r *http.Request) { r.Header.Del(headerKey) }}, "bad key": {"x", withKey(strings.Repeat("k", 2000))},
+		"no caller": {"x", withHeader("X-Account", "")}, "gRPC": {"x", withHeader("Content-Type", "application/grpc")},
+		"large": {large, withKey("k")}, "large and chunked": {large, func(r *http.Request) { r.ContentLength = -1 }},
+		"fingerprint fails": {"x", withKey("k")}, "fingerprint panics": {"panics", withKey("k")},
 	} {
 		if w := post(h, "/orders", r.body, r.edit); w.Code != http.StatusCreated || w.Body.String() != "created "+r.body {
-			t.Errorf("%s: %d %s", name, w.Code, w.Body)
+			t.Errorf("%s: response = %d %s, want the handler's 201", name, w.Code, w.Body)
 		}
 	}
 	wantObserved(t, c, warifu.ObserveStats{Recorded: 1, Unusable: 8})
@@ -79,15 +80,15 @@ func TestObservedWebhooksAreStillAuthenticated(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		c := observingClient(srv)
 		e := newEndpoint(t, kind, c)
-		e.want(t, e.github("1", "{}"), http.StatusOK, 1)
-		e.want(t, e.github("1", "{}"), http.StatusOK, 2)
-		e.want(t, e.github("2", "{}"), http.StatusOK, 3)
-		e.want(t, e.github("1", "{}", with("X-GitHub-Delivery", "")), http.StatusOK, 4)
-		e.want(t, e.github("1", "{}", with("X-Hub-Signature-256", "sha256="+sign(nil))), http.StatusForbidden, 4)
-		unusable := map[string]uint64{"receiver": 1, "middleware": 2}[kind] // which is mounted twice
+		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 1)
+		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 2)
+		e.want(t, e.postGitHub("2", "{}"), http.StatusOK, 3)
+		e.want(t, e.postGitHub("1", "{}", withHeader("X-GitHub-Delivery", "")), http.StatusOK, 4)
+		e.want(t, e.postGitHub("1", "{}", withHeader("X-Hub-Signature-256", "sha256="+hmacSignature(nil))), http.StatusForbidden, 4)
+		unusable := map[string]uint64{"receiver": 1, "middleware": 2}[kind] // the middleware is mounted twice
 		wantObserved(t, c, warifu.ObserveStats{Recorded: 2, Duplicates: 1, Unusable: unusable})
 		e = newEndpoint(t, kind, srv.Client())
-		e.want(t, e.github("1", "{}"), http.StatusOK, 0)
-		e.want(t, e.github("2", "{}"), http.StatusOK, 0)
+		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 0)
+		e.want(t, e.postGitHub("2", "{}"), http.StatusOK, 0)
 	})
 }

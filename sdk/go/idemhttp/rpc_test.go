@@ -30,7 +30,7 @@ type echoService struct {
 
 func newEchoService(t *testing.T, change func(*Config)) *echoService {
 	t.Helper()
-	m, _ := setup(t, change)
+	m, _ := newMiddlewareAndServer(t, change)
 	s, mux := &echoService{}, http.NewServeMux()
 	mux.Handle("/s.S/Pay", connect.NewUnaryHandler("/s.S/Pay", func(_ context.Context, r *structRequest) (*structResponse, error) {
 		s.runs.Add(1)
@@ -65,6 +65,7 @@ func (s *echoService) pay(t *testing.T, key string, fields map[string]any, optio
 	return err
 }
 
+// want checks a call's code (0 for success), the problem that its error names, and the total runs.
 func (s *echoService) want(t *testing.T, err error, code connect.Code, p *problem, runs int32) {
 	t.Helper()
 	if code == 0 && err != nil || code != 0 && connect.CodeOf(err) != code || s.runs.Load() != runs {
@@ -75,7 +76,7 @@ func (s *echoService) want(t *testing.T, err error, code connect.Code, p *proble
 	}
 }
 
-func TestFramedRPCsAreRefused(t *testing.T) {
+func TestGRPCCallsAreRefusedUnlessKeylessAndOptional(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []connect.ClientOption{connect.WithGRPC(), connect.WithGRPCWeb()} {
 		s := newEchoService(t, nil)
@@ -92,14 +93,15 @@ func TestOpenStreamIsRefusedWithoutReadingIt(t *testing.T) {
 	s := newEchoService(t, func(c *Config) { c.Optional, c.Key = true, JSONPointer("/id") })
 	for _, protocol := range []connect.ClientOption{connect.WithProtoJSON(), connect.WithGRPC()} {
 		stream := connect.NewClient[structpb.Struct, structpb.Struct](s.Client(), s.URL+"/s.S/Chat", protocol).CallBidiStream(t.Context())
-		_ = stream.Send(&structpb.Struct{}) // Receive has the error
+		_ = stream.Send(&structpb.Struct{}) // Receive returns the error
 		_, err := stream.Receive()
 		_, _ = stream.CloseRequest(), stream.CloseResponse()
 		s.want(t, err, connect.CodeUnimplemented, &rpcUnsupported, 0)
 	}
 }
 
-func TestUnaryConnectWithMaps(t *testing.T) {
+// Protobuf encodes maps in random order, so retries differ in bytes. The order of a list matters.
+func TestUnaryConnectRetryIsReplayedWhateverItsMapOrder(t *testing.T) {
 	t.Parallel()
 	fields := map[string]any{"a": 1, "b": 2, "c": map[string]any{"x": 1, "y": 2, "z": 3}, "d": []any{1, 2}}
 	for _, option := range []connect.ClientOption{connect.WithClientOptions(), connect.WithSendGzip(), connect.WithProtoJSON()} {
@@ -112,7 +114,8 @@ func TestUnaryConnectWithMaps(t *testing.T) {
 	}
 }
 
-func TestUnaryConnectErrors(t *testing.T) {
+// NotFound is replayed, ResourceExhausted runs again, and Canceled leaves the key in flight.
+func TestUnaryConnectErrorCodeDecidesWhetherARetryRuns(t *testing.T) {
 	t.Parallel()
 	s := newEchoService(t, func(c *Config) { c.ResponseBytesMax, c.RequestBytesMax = 200, 1000 })
 	fail := func(code connect.Code) error { return s.pay(t, code.String(), map[string]any{"fail": int(code)}) }
@@ -123,38 +126,41 @@ func TestUnaryConnectErrors(t *testing.T) {
 	s.want(t, fail(connect.CodeResourceExhausted), connect.CodeResourceExhausted, nil, 3)
 	s.want(t, fail(connect.CodeCanceled), connect.CodeCanceled, nil, 4)
 	s.want(t, fail(connect.CodeCanceled), connect.CodeAborted, &inFlight, 4)
+	// A response that was too large to store cannot be replayed.
 	noise := make([]byte, 300)
 	rand.Read(noise)
 	large := map[string]any{"text": hex.EncodeToString(noise)}
 	s.want(t, s.pay(t, "large", large), 0, nil, 5)
 	s.want(t, s.pay(t, "large", large), connect.CodeFailedPrecondition, &responseGone, 5)
+	// A request that exceeds the limit once it is decompressed is refused.
 	inflated := map[string]any{"text": strings.Repeat("x", 2000)}
 	s.want(t, s.pay(t, "inflated", inflated, connect.WithSendGzip()), connect.CodeUnimplemented, &rpcUnsupported, 5)
 }
 
-func TestProtoRecordOfAnEarlierRelease(t *testing.T) {
+// Earlier releases fingerprinted the raw bytes of a protobuf request.
+func TestProtoRequestReplaysARecordWithARawFingerprint(t *testing.T) {
 	t.Parallel()
-	raw, srv := setup(t, func(c *Config) { c.Fingerprint = RawContent() })
-	h, proto := created(), with("Content-Type", "application/proto")
+	raw, srv := newMiddlewareAndServer(t, func(c *Config) { c.Fingerprint = RawContent() })
+	h, proto := createdHandler(), withHeader("Content-Type", "application/proto")
 	wantReplay(t, post(raw.Wrap(h), "/s.S/Pay", "\x08\x01", proto), false)
-	wantReplay(t, post(over(t, srv.Client(), nil).Wrap(h), "/s.S/Pay", "\x08\x01", proto), true)
+	wantReplay(t, post(newMiddleware(t, srv.Client(), nil).Wrap(h), "/s.S/Pay", "\x08\x01", proto), true)
 	wantRuns(t, h, 1)
 }
 
-func TestProtoVectors(t *testing.T) {
+func TestCanonicalProtoMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	vectors := readJSON[struct {
 		Format int
 		Cases  []struct{ Name, Body, Canonical string }
 	}](t, "../../vectors/http-proto.json")
 	if vectors.Format != 1 || len(vectors.Cases) == 0 {
-		t.Fatalf("format %d with %d cases", vectors.Format, len(vectors.Cases))
+		t.Fatalf("format %d with %d cases, want format 1 and some cases", vectors.Format, len(vectors.Cases))
 	}
 	for _, v := range vectors.Cases {
 		body, bodyErr := hex.DecodeString(v.Body)
 		want, wantErr := hex.DecodeString(v.Canonical)
 		if got := canonicalProto("q", body); string(got) != digest.Key("q", string(want)) || errors.Join(bodyErr, wantErr) != nil {
-			t.Errorf("%s: got %x", v.Name, got)
+			t.Errorf("%s: canonical form = %x, want the query and %s", v.Name, got, v.Canonical)
 		}
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// rules is sdk/vectors/http-rules.json.
-type rules struct {
+// ruleVectors is sdk/vectors/http-rules.json, which every SDK's middleware must follow.
+type ruleVectors struct {
 	Format   int
 	EventIDs []struct {
 		Name, Host, Path string
@@ -56,43 +56,43 @@ func readJSON[T any](t *testing.T, path string) (value T) {
 	return value
 }
 
-func readRules(t *testing.T) rules {
+func readRules(t *testing.T) ruleVectors {
 	t.Helper()
-	r := readJSON[rules](t, "../../vectors/http-rules.json")
+	r := readJSON[ruleVectors](t, "../../vectors/http-rules.json")
 	if r.Format != 1 {
 		t.Fatalf("unknown format %d", r.Format)
 	}
 	return r
 }
 
-func onHost(host string) edit { return func(r *http.Request) { r.Host = host } }
+func onHost(host string) requestEdit { return func(r *http.Request) { r.Host = host } }
 
-func TestEventIDVectors(t *testing.T) {
+func TestEventIDsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	client := warifutest.NewServer(t).Client()
 	for _, v := range readRules(t).EventIDs {
-		m := over(t, client, func(c *Config) {
+		m := newMiddleware(t, client, func(c *Config) {
 			c.Scope, c.TrailingSlash, c.Stripe = Scope{Host: v.ScopeHost, Headers: v.ScopeHeaders}, slashes[v.TrailingSlash], v.Stripe
 		})
-		w := post(m.Wrap(created()), v.Path, "", onHost(v.Host), func(r *http.Request) { maps.Copy(r.Header, v.Headers) })
+		w := post(m.Wrap(createdHandler()), v.Path, "", onHost(v.Host), func(r *http.Request) { maps.Copy(r.Header, v.Headers) })
 		if got := w.Header().Get(headerEventID); got != v.EventID {
 			t.Errorf("%s: event ID %s, want %s", v.Name, got, v.EventID)
 		}
 	}
 }
 
-func TestRouteVectors(t *testing.T) {
+func TestRouteDescriptionsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	m, srv := setup(t, nil)
+	m, srv := newMiddlewareAndServer(t, nil)
 	for _, v := range readRules(t).Routes {
-		id := post(m.Wrap(created()), v.Path, "").Header().Get(headerEventID)
+		id := post(m.Wrap(createdHandler()), v.Path, "").Header().Get(headerEventID)
 		if got := srv.Lookup(consumer, id).Description.Operation; got != "POST "+v.Route {
 			t.Errorf("%s is described as %q, want %s", v.Path, got, v.Route)
 		}
 	}
 }
 
-func TestCookieVectors(t *testing.T) {
+func TestCookiePrincipalsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	for _, v := range readRules(t).Cookies {
 		got, err := CookiePrincipal("sid")(&http.Request{Header: http.Header{"Cookie": {v.Cookie}}})
@@ -102,42 +102,43 @@ func TestCookieVectors(t *testing.T) {
 	}
 }
 
-func TestRedirectVectors(t *testing.T) {
+// A redirect to a login page or to the canonical path releases the key, so that the retry runs.
+func TestRedirectsReleaseTheKeyAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	client := warifutest.NewServer(t).Client()
 	for i, v := range readRules(t).Redirects {
-		h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+		h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Location", v.Location)
 			w.WriteHeader(v.Status)
 		}}
-		app := over(t, client, func(c *Config) {
+		app := newMiddleware(t, client, func(c *Config) {
 			c.RetryRedirects, c.TrailingSlash = v.RetryRedirects, slashes[v.TrailingSlash]
 		}).Wrap(h)
 		for range 2 {
-			w := post(app, v.Path, "", onHost("api.example"), key(strconv.Itoa(i)))
+			w := post(app, v.Path, "", onHost("api.example"), withKey(strconv.Itoa(i)))
 			wantStatus(t, w, v.Status)
 			if v.Released && w.Header().Get(headerExpires) != "" {
 				t.Errorf("%+v: a released key has an expiry", v)
 			}
 		}
 		if runs := h.runs.Load(); (runs == 2) != v.Released {
-			t.Errorf("%+v: %d runs", v, runs)
+			t.Errorf("%+v: %d runs, want 2 if released and 1 otherwise", v, runs)
 		}
 	}
 }
 
-func TestCORSVectors(t *testing.T) {
+func TestReplayKeepsCORSHeadersAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
+	m, _ := newMiddlewareAndServer(t, nil)
 	for _, v := range readRules(t).CORS {
 		granted := http.Header{cors.AllowOrigin: {v.Stored}, cors.AllowCredentials: {"true"}, cors.ExposeHeaders: {"X-Order"}}
 		app := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { maps.Copy(w.Header(), granted) }))
-		post(app, "/orders", "", key(v.Stored))
-		w := post(app, "/orders", "", key(v.Stored), with("Origin", v.Origin))
+		post(app, "/orders", "", withKey(v.Stored))
+		w := post(app, "/orders", "", withKey(v.Stored), withHeader("Origin", v.Origin))
 		wantReplay(t, w, true)
 		for name := range granted {
 			if got := w.Header().Get(name); (got == granted.Get(name)) != v.Kept {
-				t.Errorf("%+v: %s is %q", v, name, got)
+				t.Errorf("%+v: %s = %q, want the stored value exactly if Kept", v, name, got)
 			}
 		}
 	}

@@ -13,23 +13,23 @@ import (
 
 func TestSessionCookieIsTheCaller(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, func(c *Config) { c.Principal = CookiePrincipal("sid") })
-	app := m.Wrap(created())
-	post(app, "/orders", "x", with("Cookie", "sid=a; _ga=1"))
-	wantReplay(t, post(app, "/orders", "x", with("Cookie", "_ga=2; sid=a")), true)
-	wantReplay(t, post(app, "/orders", "x", with("Cookie", "sid=b; _ga=1")), false)
+	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Principal = CookiePrincipal("sid") })
+	app := m.Wrap(createdHandler())
+	post(app, "/orders", "x", withHeader("Cookie", "sid=a; _ga=1"))
+	wantReplay(t, post(app, "/orders", "x", withHeader("Cookie", "_ga=2; sid=a")), true)
+	wantReplay(t, post(app, "/orders", "x", withHeader("Cookie", "sid=b; _ga=1")), false)
 	wantProblem(t, post(app, "/orders", "x"), &callerUnknown)
 }
 
 func TestScopeSeparatesHostsAndOrganizations(t *testing.T) {
 	t.Parallel()
 	for runs, scope := range map[int32]Scope{1: {}, 2: {Host: true}, 3: {Host: true, Headers: []string{"X-Org"}}} {
-		m, _ := setup(t, func(c *Config) { c.Scope = scope })
-		h := created()
+		m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Scope = scope })
+		h := createdHandler()
 		for range 2 {
 			post(m.Wrap(h), "/orders", "x")
 			post(m.Wrap(h), "/orders", "x", onHost("b.example"))
-			post(m.Wrap(h), "/orders", "x", with("X-Org", "b"))
+			post(m.Wrap(h), "/orders", "x", withHeader("X-Org", "b"))
 		}
 		wantRuns(t, h, runs)
 	}
@@ -38,8 +38,8 @@ func TestScopeSeparatesHostsAndOrganizations(t *testing.T) {
 // ServeMux redirects /orders to /orders/, as Django's APPEND_SLASH does.
 func TestSlashRedirectRunsOnce(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, func(c *Config) { c.TrailingSlash = AppendSlash })
-	h, mux := created(), http.NewServeMux()
+	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.TrailingSlash = AppendSlash })
+	h, mux := createdHandler(), http.NewServeMux()
 	mux.Handle("POST /orders/", h)
 	app := m.Wrap(mux)
 	wantStatus(t, post(app, post(app, "/orders", "x").Header().Get("Location"), "x"), http.StatusCreated)
@@ -48,16 +48,17 @@ func TestSlashRedirectRunsOnce(t *testing.T) {
 	wantRuns(t, h, 1)
 }
 
-// changeEverything changes each setting that is part of the event ID.
-func changeEverything(c *Config) {
+// changeEventIDSettings changes each setting that is part of the event ID, and keeps the old ones
+// in Config.Previous.
+func changeEventIDSettings(c *Config) {
 	c.Previous = &Previous{Principal: c.Principal}
 	c.Principal, c.Scope, c.TrailingSlash = CookiePrincipal("sid"), Scope{Host: true}, StripSlash
 }
 
-var signedIn = with("Cookie", "sid=a")
+var signedIn = withHeader("Cookie", "sid=a")
 
-// The file holds the event and completion that the released middleware gave its backend.
-func TestReleasedResponseReplays(t *testing.T) {
+// The file holds the event and completion that an earlier release of the middleware stored.
+func TestResponseStoredByAnEarlierReleaseIsReplayed(t *testing.T) {
 	t.Parallel()
 	stored := readJSON[struct {
 		Event      warifu.Event
@@ -69,49 +70,53 @@ func TestReleasedResponseReplays(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for i, change := range []func(*Config){nil, changeEverything, func(c *Config) {
+	for i, change := range []func(*Config){nil, changeEventIDSettings, func(c *Config) {
 		c.TrailingSlash, c.OmitKey, c.RetryRedirects = AppendSlash, true, []string{"/login"}
 	}} {
 		for origin, allowed := range map[string]string{shopOrigin: shopOrigin, deniedOrigin: ""} {
-			w := post(over(t, client, change).Wrap(created()), "/orders/?a=1", "x", signedIn, with("Origin", origin))
+			w := post(newMiddleware(t, client, change).Wrap(createdHandler()), "/orders/?a=1", "x", signedIn, withHeader("Origin", origin))
 			wantStatus(t, w, http.StatusCreated)
 			if h := w.Header(); w.Body.String() != "released" || h.Get(headerEventID) != stored.Event.ID || h.Get(cors.AllowOrigin) != allowed {
-				t.Errorf("configuration %d, %s: %v %s", i, origin, h, w.Body)
+				t.Errorf("configuration %d, %s: headers %v, body %s; want the stored body and event ID, with CORS only for the shop", i, origin, h, w.Body)
 			}
 		}
 	}
 }
 
-func TestPrevious(t *testing.T) {
+// With Config.Previous, a key used before the change is found under its old event ID. New keys get
+// the new ID, so they still replay after Previous is removed.
+func TestPreviousSettingsKeepOldKeysReplaying(t *testing.T) {
 	t.Parallel()
 	run := func(t *testing.T, _ *sql.DB, backend Backend) {
 		t.Helper()
-		h := created()
-		post(over(t, backend, nil).Wrap(h), "/orders/", "x")
-		during := over(t, backend, changeEverything).Wrap(h)
-		after := over(t, backend, func(c *Config) { changeEverything(c); c.Previous = nil }).Wrap(h)
+		h := createdHandler()
+		post(newMiddleware(t, backend, nil).Wrap(h), "/orders/", "x")
+		during := newMiddleware(t, backend, changeEventIDSettings).Wrap(h)
+		after := newMiddleware(t, backend, func(c *Config) { changeEventIDSettings(c); c.Previous = nil }).Wrap(h)
 		wantReplay(t, post(during, "/orders/", "x", signedIn), true)
 		wantProblem(t, post(during, "/orders/", "y", signedIn), &keyReused)
 		for _, host := range []string{"a.example", "b.example"} {
 			for i, app := range []http.Handler{during, during, after} {
-				wantReplay(t, post(app, "/orders/", host, signedIn, key("new"), onHost(host)), i > 0)
+				wantReplay(t, post(app, "/orders/", host, signedIn, withKey("new"), onHost(host)), i > 0)
 			}
 		}
-		wantStatus(t, post(during, "/orders/", "x", signedIn, key("only a cookie"), with("X-Account", "")), http.StatusCreated)
+		wantStatus(t, post(during, "/orders/", "x", signedIn, withKey("only a cookie"), withHeader("X-Account", "")), http.StatusCreated)
 		wantRuns(t, h, 4)
 	}
 	run(t, nil, warifutest.NewServer(t).Client())
-	onEach(t, run)
+	onEachDatabase(t, run)
 }
 
-func TestPreviousUnfinished(t *testing.T) {
+// Under its previous ID, a key in flight blocks the retry and a released key runs. If the lookup
+// fails, the request fails closed.
+func TestUnfinishedKeyStaysUnderItsPreviousEventID(t *testing.T) {
 	t.Parallel()
-	before, srv := setup(t, nil)
-	post(before.Wrap(answers(http.StatusBadGateway, "")), "/orders", "x", key("unknown"))
-	post(before.Wrap(answers(http.StatusTooManyRequests, "")), "/orders", "x")
-	h, m := created(), over(t, srv.Client(), changeEverything)
+	before, srv := newMiddlewareAndServer(t, nil)
+	post(before.Wrap(fixedResponseHandler(http.StatusBadGateway, "")), "/orders", "x", withKey("unknown"))
+	post(before.Wrap(fixedResponseHandler(http.StatusTooManyRequests, "")), "/orders", "x")
+	h, m := createdHandler(), newMiddleware(t, srv.Client(), changeEventIDSettings)
 	app := m.Wrap(m.Wrap(h)) // the inner Wrap must recognize a grant under the previous ID
-	wantProblem(t, post(app, "/orders", "x", signedIn, key("unknown")), &inFlight)
+	wantProblem(t, post(app, "/orders", "x", signedIn, withKey("unknown")), &inFlight)
 	wantStatus(t, post(app, "/orders", "x", signedIn), http.StatusCreated)
 	wantReplay(t, post(before.Wrap(h), "/orders", "x"), true)
 
@@ -120,7 +125,7 @@ func TestPreviousUnfinished(t *testing.T) {
 	wantRuns(t, h, 1)
 }
 
-func TestInvalidScopeAndRedirects(t *testing.T) {
+func TestNewRejectsInvalidScopesAndRedirects(t *testing.T) {
 	t.Parallel()
 	for _, c := range []Config{
 		{Scope: Scope{Headers: []string{"X Org"}}},
@@ -131,7 +136,7 @@ func TestInvalidScopeAndRedirects(t *testing.T) {
 		{RetryRedirects: []string{"/login?next=/"}},
 		{RetryRedirects: []string{"/login/*"}},
 	} {
-		c.Backend, c.Consumer, c.Principal = lost(nil), consumer, byAccount
+		c.Backend, c.Consumer, c.Principal = completionLosingBackend(nil), consumer, principalFromAccountHeader
 		if _, err := New(c); err == nil {
 			t.Errorf("New accepted %+v", c)
 		}

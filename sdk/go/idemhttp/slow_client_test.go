@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// export writes 20 MiB. Like a reverse proxy, it gives up when its context ends.
-func export() *counted {
-	return &counted{handle: func(w http.ResponseWriter, r *http.Request) {
+// exportHandler writes 20 MiB. Like a reverse proxy, it gives up when its context ends.
+func exportHandler() *countingHandler {
+	return &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
 		part := make([]byte, 1<<20)
 		for range 20 {
 			_, err := w.Write(part)
@@ -23,13 +23,13 @@ func export() *counted {
 	}}
 }
 
-func TestStalledClientIsDropped(t *testing.T) {
+func TestStalledClientIsDroppedAndTheResponseStillStored(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"HTTP/1.1", "HTTP/2", "writer without deadlines"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m, _ := setup(t, func(c *Config) { c.SlowClientTimeout, c.Wait = time.Second, waitMax })
-			h := export()
+			m, _ := newMiddlewareAndServer(t, func(c *Config) { c.SlowClientTimeout, c.Wait = time.Second, waitMax })
+			h := exportHandler()
 			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if name == "writer without deadlines" {
 					w = struct{ http.ResponseWriter }{w}
@@ -60,11 +60,13 @@ type slowWriter struct{ http.ResponseWriter }
 
 func (slowWriter) Write(p []byte) (int, error) { time.Sleep(time.Second); return len(p), nil }
 
-func TestSlowClientLeavesTimeBeforeTheDeadline(t *testing.T) {
+// At one write a second, the export would outlast the 5s deadline. The middleware drops the client
+// early, so that the handler can finish.
+func TestSlowClientIsDroppedBeforeTheRequestDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := setup(t, nil)
-		h := export()
+		m, _ := newMiddlewareAndServer(t, nil)
+		h := exportHandler()
 		post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			defer func() { _ = recover() }() // the aborted connection
 			ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)

@@ -16,9 +16,8 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// Complaints 26 and 19: what is temporary is not replayed for ever, and what is
-// final is.
-func TestStatusPolicy(t *testing.T) {
+// A final status is replayed, and a temporary one releases the key. ServerErrors decides for 5xx.
+func TestResponseStatusDecidesWhetherARetryRuns(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	client := srv.Client()
@@ -26,7 +25,7 @@ func TestStatusPolicy(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		policy ServerErrors
-		then   string
+		retry  string
 	}{
 		{200, DefaultServerErrors, replays},
 		{204, DefaultServerErrors, replays},
@@ -49,16 +48,16 @@ func TestStatusPolicy(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d %s", c.status, c.policy), func(t *testing.T) {
 			t.Parallel()
-			m := over(t, client, func(cfg *Config) { cfg.ServerErrors = c.policy })
+			m := newMiddleware(t, client, func(cfg *Config) { cfg.ServerErrors = c.policy })
 			path := fmt.Sprintf("/%d/%s", c.status, c.policy)
-			h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }}
+			h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }}
 			first := post(m.Wrap(h), path, "x")
 			wantStatus(t, first, c.status)
-			if (first.Header().Get(headerExpires) != "") != (c.then == replays) {
-				t.Errorf("expires %q", first.Header().Get(headerExpires))
+			if (first.Header().Get(headerExpires) != "") != (c.retry == replays) {
+				t.Errorf("expiry = %q, want one only for a stored response", first.Header().Get(headerExpires))
 			}
 			again := post(m.Wrap(h), path, "x")
-			switch c.then {
+			switch c.retry {
 			case runs:
 				wantRuns(t, h, 2)
 				wantReplay(t, again, false)
@@ -74,27 +73,26 @@ func TestStatusPolicy(t *testing.T) {
 	}
 }
 
-// The outcome in the books is what the status says.
-func TestOutcomes(t *testing.T) {
+func TestRecordsOutcomeFollowsTheResponseStatus(t *testing.T) {
 	t.Parallel()
-	m, srv := setup(t, nil)
+	m, srv := newMiddlewareAndServer(t, nil)
 	for status, want := range map[int]warifu.Outcome{200: warifu.Succeeded, 302: warifu.Succeeded, 422: warifu.Rejected} {
 		path := fmt.Sprintf("/orders/%d", status)
-		post(m.Wrap(answers(status, "text")), path, "x")
-		// Complaint 10: an event is found by the key that a client reports.
+		post(m.Wrap(fixedResponseHandler(status, "text")), path, "x")
+		// An operator can find the record from the key that a client reports.
 		r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, path, "k1"))
 		if err != nil || r.Stored.Outcome != want || string(r.Stored.Body) != "text" {
-			t.Errorf("%d: %+v, %v", status, r, err)
+			t.Errorf("status %d: Lookup = %+v, %v; want %s with the body", status, r, err, want)
 		}
 	}
 }
 
-func TestRelease(t *testing.T) {
+func TestReleaseLetsARetryRunAgain(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	h := &counted{handle: func(w http.ResponseWriter, r *http.Request) {
+	m, _ := newMiddlewareAndServer(t, nil)
+	h := &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
 		if g, ok := Grant(r.Context()); !ok || g.Fence == 0 || !Release(r.Context()) {
-			t.Error("there is no grant")
+			t.Error("want a grant with a fence in the handler's context, and Release to succeed")
 		}
 		w.WriteHeader(http.StatusUnprocessableEntity)
 	}}
@@ -102,31 +100,31 @@ func TestRelease(t *testing.T) {
 		w := post(m.Wrap(h), "/orders", "x")
 		wantStatus(t, w, http.StatusUnprocessableEntity)
 		if w.Header().Get(headerExpires) != "" {
-			t.Error("says that it is remembered")
+			t.Error("a released response has an expiry, as if it were stored")
 		}
 	}
 	wantRuns(t, h, 2)
 	if _, ok := Grant(t.Context()); ok || Release(t.Context()) || Fail(t.Context(), errors.New("x")) {
-		t.Error("another context is taken for a request's")
+		t.Error("Grant, Release or Fail succeeded on a context without a request")
 	}
 }
 
-func TestFail(t *testing.T) {
+func TestFailLeavesTheKeyInFlightAndHidesASuccess(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	failing := func(status int) *counted {
-		return &counted{handle: func(w http.ResponseWriter, r *http.Request) {
+	m, _ := newMiddlewareAndServer(t, nil)
+	failing := func(status int) *countingHandler {
+		return &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
 			Fail(r.Context(), errors.New("lost the database"))
 			w.WriteHeader(status)
 		}}
 	}
 	wantStatus(t, post(m.Wrap(failing(404)), "/orders", "x"), 404)
-	wantProblem(t, post(m.Wrap(created()), "/orders", "x"), &inFlight)
-	// No success is told that is not stored.
+	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x"), &inFlight)
+	// The client must not see a success that is not stored.
 	wantProblem(t, post(m.Wrap(failing(200)), "/orders/2", "x"), &outcomeUnknown)
 }
 
-func TestRefusals(t *testing.T) {
+func TestBackendErrorsMapToProblemsWithoutTheirText(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		err  error
@@ -136,7 +134,7 @@ func TestRefusals(t *testing.T) {
 		{warifu.ErrMismatch, &keyReused},
 		{warifu.ErrInDoubt, &inDoubt},
 		{warifu.ErrTooOld, &tooOld},
-		{warifu.ErrUnavailable, &unavailable}, // complaint 23: closed
+		{warifu.ErrUnavailable, &unavailable},
 		{warifu.ErrOverloaded, &unavailable},
 		{warifu.ErrQuotaExceeded, &unavailable},
 		{warifu.ErrUnprotected, &unavailable},
@@ -149,35 +147,34 @@ func TestRefusals(t *testing.T) {
 		{warifu.ErrReply, &internal},
 		{warifu.ErrInternal, &internal},
 	} {
-		m := over(t, backendFunc(func(_ context.Context, _ warifu.Event, _ warifu.Handler) (warifu.Result, error) {
+		m := newMiddleware(t, backendFunc(func(_ context.Context, _ warifu.Event, _ warifu.Handler) (warifu.Result, error) {
 			return warifu.Result{}, fmt.Errorf("secret: %w", c.err)
 		}), nil)
-		h := created()
+		h := createdHandler()
 		w := post(m.Wrap(h), "/orders", "x")
 		wantProblem(t, w, c.want)
 		wantRuns(t, h, 0)
 		if strings.Contains(w.Body.String(), "secret") {
-			t.Errorf("tells the client %s", w.Body)
+			t.Errorf("the response leaks the backend's error: %s", w.Body)
 		}
 	}
 	if p, after := problemForError(&warifu.Error{RetryAfter: 1500 * time.Millisecond}); p != &unavailable || ceilSeconds(after) != "2" {
-		t.Errorf("%v after %s", p, after)
+		t.Errorf("problem %v with retry after %s, want unavailable and 2s after rounding up", p, after)
 	}
 }
 
-// Whoever has seen a whole response has seen one that is stored.
-func TestNoSuccessThatIsNotStored(t *testing.T) {
+func TestFinalResponseIsWithheldIfItCannotBeStored(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{warifu.ErrUnavailable, warifu.ErrStale, warifu.ErrResultConflict, errors.New("commit failed")} {
 		for _, status := range []int{200, 404} {
-			m := over(t, lost(err), nil)
-			h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+			m := newMiddleware(t, completionLosingBackend(err), nil)
+			h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("X-Order", "1042")
 				w.Header().Set("Set-Cookie", "a=b")
 				w.WriteHeader(status)
 			}}
-			if status == 404 { // a refusal that was stored matches ErrRejected alone
-				m = over(t, backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
+			if status == 404 { // returns only err, because ErrRejected would mean that it was stored
+				m = newMiddleware(t, backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 					_, _ = handler(ctx, warifu.Grant{})
 					return warifu.Result{Applied: true}, err
 				}), nil)
@@ -185,18 +182,17 @@ func TestNoSuccessThatIsNotStored(t *testing.T) {
 			w := post(m.Wrap(h), "/orders", "x")
 			wantProblem(t, w, &outcomeUnknown)
 			if w.Header().Get("X-Order") != "" || w.Header().Get("Set-Cookie") != "" {
-				t.Errorf("%v: the handler's headers: %v", err, w.Header())
+				t.Errorf("%v: the problem has the handler's headers: %v", err, w.Header())
 			}
 		}
 	}
-	// What is not to be stored is sent whatever becomes of its key.
-	m := over(t, lost(warifu.ErrUnavailable), nil)
-	wantStatus(t, post(m.Wrap(answers(500, "boom")), "/orders", "x"), 500)
-	wantStatus(t, post(m.Wrap(answers(429, "slow")), "/orders", "x"), 429)
+	// A response that would not be stored anyway is sent, even if the backend fails.
+	m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), nil)
+	wantStatus(t, post(m.Wrap(fixedResponseHandler(500, "boom")), "/orders", "x"), 500)
+	wantStatus(t, post(m.Wrap(fixedResponseHandler(429, "slow")), "/orders", "x"), 429)
 }
 
-// A server that cannot be asked is 503, and never a run.
-func TestFailsClosed(t *testing.T) {
+func TestUnreachableServerGives503WithoutRunning(t *testing.T) {
 	t.Parallel()
 	apiKey, _ := tenant.NewKey("test")
 	client, err := warifu.New("http://127.0.0.1:1", warifu.WithAPIKey(apiKey), warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
@@ -204,15 +200,13 @@ func TestFailsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
-	h := created()
-	w := post(over(t, client, nil).Wrap(h), "/orders", "x")
+	h := createdHandler()
+	w := post(newMiddleware(t, client, nil).Wrap(h), "/orders", "x")
 	wantProblem(t, w, &unavailable)
 	wantRuns(t, h, 0)
 }
 
-// Every problem has its heading in PROBLEMS.md, with its status, and no heading is
-// of none.
-func TestProblemsAreDescribed(t *testing.T) {
+func TestEveryProblemIsDocumentedWithItsStatus(t *testing.T) {
 	t.Parallel()
 	problems := []*problem{
 		&keyMissing, &keyInvalid, &bodyInvalid, &bodyTooLarge, &callerUnknown, &tokenInvalid, &keyReused, &inFlight,
@@ -223,7 +217,7 @@ func TestProblemsAreDescribed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := strings.Count(string(source), "problem{slug:"); n != len(problems) {
-		t.Errorf("%d problems, and %d in this test", n, len(problems))
+		t.Errorf("problem.go declares %d problems, but this test lists %d", n, len(problems))
 	}
 	page, err := os.ReadFile("PROBLEMS.md")
 	if err != nil {
@@ -236,13 +230,13 @@ func TestProblemsAreDescribed(t *testing.T) {
 	}
 	for _, p := range problems {
 		if described[p.slug] != fmt.Sprint(p.status) {
-			t.Errorf("%s: described with status %q, is %d", p.slug, described[p.slug], p.status)
+			t.Errorf("%s: PROBLEMS.md gives status %q, want %d", p.slug, described[p.slug], p.status)
 		}
 		if p.stripeType == "" || p.stripeCode == "" || p.title == "" {
-			t.Errorf("%s: incomplete", p.slug)
+			t.Errorf("%s lacks a title, a Stripe type or a Stripe code", p.slug)
 		}
 	}
 	if len(described) != len(problems) {
-		t.Errorf("%d headings, %d problems", len(described), len(problems))
+		t.Errorf("PROBLEMS.md has %d headings, want one for each of %d problems", len(described), len(problems))
 	}
 }

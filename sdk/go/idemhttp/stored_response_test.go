@@ -13,12 +13,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
-// Complaint 28: nobody gets another's cookie, and no header of one connection or
-// one credential is stored.
-func TestHeadersThatAreNotReplayed(t *testing.T) {
+func TestCookiesAndHopByHopAndDeniedHeadersAreNotStored(t *testing.T) {
 	t.Parallel()
-	m, srv := setup(t, func(c *Config) { c.DenyHeaders = []string{"x-request-id"} })
-	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.DenyHeaders = []string{"x-request-id"} })
+	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		for _, name := range slices.Concat(idem.NeverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
 			w.Header().Set(name, "secret")
 		}
@@ -30,35 +28,34 @@ func TestHeadersThatAreNotReplayed(t *testing.T) {
 		_, _ = w.Write([]byte("{}"))
 	}}
 	first := post(m.Wrap(h), "/orders", "x")
-	wantReplay(t, first, false) // whatever the handler says
+	wantReplay(t, first, false) // although the handler set the header
 	if first.Header().Get("Set-Cookie") != "secret" {
-		t.Error("the first client has no cookie")
+		t.Error("the first response lacks the handler's cookie")
 	}
 	again := post(m.Wrap(h), "/orders", "x")
 	for name, values := range again.Header() {
 		if slices.Contains(values, "secret") {
-			t.Errorf("replays %s", name)
+			t.Errorf("the replay has the header %s", name)
 		}
 	}
 	if got := again.Header()["X-Kept"]; !slices.Equal(got, []string{"a", "b\xffc"}) || again.Header().Get("Content-Type") != "application/json" {
-		t.Errorf("%v", again.Header())
+		t.Errorf("replayed headers = %v, want X-Kept and Content-Type", again.Header())
 	}
 	r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, "/orders", "k1"))
 	if err != nil || strings.Contains(fmt.Sprint(r), "secret") || r.Stored.ContentType != "application/json" {
-		t.Errorf("stored: %+v, %v", r, err)
+		t.Errorf("stored record = %+v, %v; want the content type and no secret header", r, err)
 	}
-	// What was stored before a name was denied is not replayed either.
-	stricter := over(t, srv.Client(), func(c *Config) { c.AllowHeaders = []string{"content-type"} })
+	// A stricter configuration also filters headers that were stored earlier.
+	stricter := newMiddleware(t, srv.Client(), func(c *Config) { c.AllowHeaders = []string{"content-type"} })
 	if w := post(stricter.Wrap(h), "/orders", "x"); w.Header()["X-Kept"] != nil || w.Header().Get("Content-Type") == "" {
-		t.Errorf("%v", w.Header())
+		t.Errorf("headers with AllowHeaders = %v, want Content-Type but not X-Kept", w.Header())
 	}
 	wantRuns(t, h, 1)
 }
 
-// Headers that others set around the handler are made anew for each response.
-func TestHeadersAroundTheHandler(t *testing.T) {
+func TestReplayKeepsTheFreshHeadersOfOuterMiddleware(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
+	m, _ := newMiddlewareAndServer(t, nil)
 	inner := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Add("Vary", "Accept")
 		_, _ = w.Write([]byte("x"))
@@ -75,33 +72,32 @@ func TestHeadersAroundTheHandler(t *testing.T) {
 		w := post(outer, "/orders", "x")
 		wantReplay(t, w, i > 0)
 		if w.Header().Get("X-Request-Id") != fmt.Sprint(i+1) || strings.Join(w.Header()["Vary"], ",") != "Origin,Accept" {
-			t.Errorf("%d: %v", i, w.Header())
+			t.Errorf("response %d: headers = %v, want its own request ID and Vary from both handlers", i, w.Header())
 		}
-		// Scripts of other origins may read what is ours, each name once.
+		// The middleware exposes its own headers to cross-origin scripts, without repeating a name.
 		exposed := strings.Join(w.Header()["Access-Control-Expose-Headers"], ", ")
 		if exposed != "X-Request-Id, idempotency-key, Idempotent-Replayed, Idempotency-Expires, Idempotent-Body-Omitted, Retry-After, Link, Idempotency-Event-Id" {
-			t.Errorf("%d: exposes %s", i, exposed)
+			t.Errorf("response %d exposes %s, want the outer names and then the middleware's, each once", i, exposed)
 		}
 	}
 }
 
-func TestReplayedHeaderHasAnotherName(t *testing.T) {
+func TestReplayedHeaderCanBeRenamed(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, func(c *Config) { c.ReplayedHeader = "Idempotency-Replayed" })
-	h := created()
+	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.ReplayedHeader = "Idempotency-Replayed" })
+	h := createdHandler()
 	post(m.Wrap(h), "/orders", "x")
 	w := post(m.Wrap(h), "/orders", "x")
 	wantReplay(t, w, false)
 	if w.Header().Get("Idempotency-Replayed") != "true" || !strings.Contains(strings.Join(w.Header()["Access-Control-Expose-Headers"], ","), "Idempotency-Replayed") {
-		t.Errorf("%v", w.Header())
+		t.Errorf("headers = %v, want Idempotency-Replayed set and exposed", w.Header())
 	}
 }
 
-// More header than may be stored loses the least of it, and never the completion.
-func TestHeadersThatAreTooLong(t *testing.T) {
+func TestOversizedHeadersAreDroppedButTheResponseIsStored(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+	m, _ := newMiddlewareAndServer(t, nil)
+	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "/"+strings.Repeat("l", 500))
 		w.Header().Set("X-Long", strings.Repeat("l", 2900))
 		w.Header().Set("X-Short", "s")
@@ -112,51 +108,51 @@ func TestHeadersThatAreTooLong(t *testing.T) {
 	w := post(m.Wrap(h), "/orders", "x")
 	wantReplay(t, w, true)
 	if len(w.Header().Get("Location")) != 501 || w.Header().Get("X-Short") != "s" || w.Header().Get("X-Long") != "" || len(w.Header().Get("Content-Type")) != 305 {
-		t.Errorf("%v", w.Header())
+		t.Errorf("replayed headers = %v, want all except X-Long", w.Header())
 	}
 }
 
-// What others left for the event, or what is left of it, is told as well as can be.
-func TestWhatElseIsReplayed(t *testing.T) {
+// A record may lack a body, a status or both, for example if an operator resolved the event.
+func TestIncompleteRecordIsReplayedInPartOrReportedGone(t *testing.T) {
 	t.Parallel()
-	ours := map[string]string{metaStatus: "402", metaHeader: "X-A=1"}
+	metadata := map[string]string{metaStatus: "402", metaHeader: "X-A=1"}
 	change := func(k, v string) map[string]string {
-		c := maps.Clone(ours)
+		c := maps.Clone(metadata)
 		c[k] = v
 		return c
 	}
 	for _, c := range []struct {
-		name   string
-		stored warifu.Stored
-		status int
-		is     *problem
-		body   string
+		name    string
+		stored  warifu.Stored
+		status  int
+		problem *problem
+		body    string
 	}{
-		{"ours", warifu.Stored{Outcome: warifu.Rejected, Metadata: ours, Body: []byte("no")}, 402, nil, "no"},
-		{"ours, shredded", warifu.Stored{Outcome: warifu.Rejected, Metadata: ours, Omitted: warifu.Shredded}, 402, nil, ""},
+		{"complete", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Body: []byte("no")}, 402, nil, "no"},
+		{"body shredded", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Omitted: warifu.Shredded}, 402, nil, ""},
 		{"resolved by an operator", warifu.Stored{Outcome: warifu.Succeeded, Body: []byte("paid")}, 200, nil, "paid"},
-		{"the outcome only", warifu.Stored{Outcome: warifu.Succeeded, Omitted: warifu.StoreFull}, 200, nil, ""},
-		{"a refusal only", warifu.Stored{Outcome: warifu.Rejected, Omitted: warifu.StoreFull}, 410, &responseGone, ""},
-		{"nobody knows what it left", warifu.Stored{Omitted: warifu.RanUnprotected}, 410, &responseGone, ""},
-		{"a broken status", warifu.Stored{Outcome: warifu.Succeeded, Metadata: change(metaStatus, "99")}, 410, &responseGone, ""},
-		{"a broken header", warifu.Stored{Outcome: warifu.Succeeded, Metadata: change(metaHeader, "%")}, 410, &responseGone, ""},
+		{"success without a response", warifu.Stored{Outcome: warifu.Succeeded, Omitted: warifu.StoreFull}, 200, nil, ""},
+		{"rejection without a response", warifu.Stored{Outcome: warifu.Rejected, Omitted: warifu.StoreFull}, 410, &responseGone, ""},
+		{"unknown outcome", warifu.Stored{Omitted: warifu.RanUnprotected}, 410, &responseGone, ""},
+		{"corrupt status", warifu.Stored{Outcome: warifu.Succeeded, Metadata: change(metaStatus, "99")}, 410, &responseGone, ""},
+		{"corrupt header", warifu.Stored{Outcome: warifu.Succeeded, Metadata: change(metaHeader, "%")}, 410, &responseGone, ""},
 	} {
-		m := over(t, backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
+		m := newMiddleware(t, backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
 			return warifu.Result{Stored: c.stored, Replayed: true, Accepted: true}, nil
 		}), nil)
-		w := post(m.Wrap(created()), "/orders", "x")
+		w := post(m.Wrap(createdHandler()), "/orders", "x")
 		wantReplay(t, w, true)
 		omitted := ""
-		if c.stored.Omitted != warifu.NotOmitted && c.is == nil {
+		if c.stored.Omitted != warifu.NotOmitted && c.problem == nil {
 			omitted = c.stored.Omitted.String()
 		}
 		if w.Code != c.status || w.Header().Get(headerOmitted) != omitted {
-			t.Errorf("%s: %d %v", c.name, w.Code, w.Header())
+			t.Errorf("%s: status %d, headers %v; want %d with omission %q", c.name, w.Code, w.Header(), c.status, omitted)
 		}
-		if c.is != nil {
-			wantProblem(t, w, c.is)
+		if c.problem != nil {
+			wantProblem(t, w, c.problem)
 		} else if w.Body.String() != c.body {
-			t.Errorf("%s: %q", c.name, w.Body)
+			t.Errorf("%s: body = %q, want %q", c.name, w.Body, c.body)
 		}
 	}
 }

@@ -62,10 +62,10 @@ func (s *keyLog) order(ctx context.Context) *http.Request {
 	return r
 }
 
-func TestTransportKeepsOneKey(t *testing.T) {
+func TestTransportRetriesWithTheSameKey(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	h := created()
+	m, _ := newMiddlewareAndServer(t, nil)
+	h := createdHandler()
 	s := newKeyLog(t, func(attempt int, w http.ResponseWriter, r *http.Request) {
 		if attempt > 3 {
 			m.Wrap(h).ServeHTTP(w, r)
@@ -86,12 +86,13 @@ func TestTransportKeepsOneKey(t *testing.T) {
 	r.GetBody = nil // the transport must buffer the body
 	status, body, err := s.send(t, Retry{AttemptTimeout: time.Second, Attempts: 20}, r)
 	if keys := s.seen(); err != nil || status != http.StatusCreated || body != "created tea" || len(keys) < 4 || len(slices.Compact(keys)) != 1 {
-		t.Fatalf("got %d %q, %v with keys %q", status, body, err, s.seen())
+		t.Fatalf("got %d %q, %v with keys %q; want the 201 after at least 4 attempts with one key", status, body, err, s.seen())
 	}
 	wantRuns(t, h, 1)
 	if r.Header.Get(headerKey) != "" {
 		t.Error("the caller's request was changed")
 	}
+	// A new request gets a new key, unless WithKey sets one. The server refuses an empty key.
 	for _, ctx := range []context.Context{t.Context(), WithKey(t.Context(), "mine"), WithKey(t.Context(), "mine"), WithKey(t.Context(), "")} {
 		if _, _, err := s.send(t, Retry{}, s.order(ctx)); err != nil {
 			t.Fatal(err)
@@ -100,12 +101,12 @@ func TestTransportKeepsOneKey(t *testing.T) {
 	wantRuns(t, h, 3)
 }
 
-func TestTransportRetryRules(t *testing.T) {
+func TestTransportRetriesOnlyTemporaryFailuresOfResendableRequests(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		status   int
 		header   http.Header
-		edit     edit
+		edit     requestEdit
 		attempts int
 	}{
 		"unavailable":       {status: 503, attempts: 3},
@@ -119,7 +120,7 @@ func TestTransportRetryRules(t *testing.T) {
 		"Stripe's advice":   {status: 500, header: http.Header{"Stripe-Should-Retry": {"true"}}, attempts: 3},
 		"unknown length":    {status: 503, edit: func(r *http.Request) { r.GetBody, r.ContentLength = nil, -1 }, attempts: 1},
 		"PUT":               {status: 503, edit: func(r *http.Request) { r.Method = http.MethodPut }, attempts: 1},
-		"gRPC":              {status: 503, edit: with("Content-Type", "application/grpc"), attempts: 1},
+		"gRPC":              {status: 503, edit: withHeader("Content-Type", "application/grpc"), attempts: 1},
 	} {
 		s := newKeyLog(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
 			replaceHeader(w.Header(), c.header)
@@ -130,7 +131,7 @@ func TestTransportRetryRules(t *testing.T) {
 			c.edit(r)
 		}
 		if status, _, err := s.send(t, Retry{Attempts: 3}, r); status != c.status || len(s.seen()) != c.attempts {
-			t.Errorf("%s: got %d, %v after %d attempts", name, status, err, len(s.seen()))
+			t.Errorf("%s: got %d, %v after %d attempts, want %d after %d", name, status, err, len(s.seen()), c.status, c.attempts)
 		}
 	}
 }
@@ -144,7 +145,7 @@ func TestTransportKeepsTheKeyAcrossARedirect(t *testing.T) {
 	})
 	status, _, err := s.send(t, Retry{}, s.order(t.Context()))
 	if keys := s.seen(); status != http.StatusOK || len(keys) != 2 || keys[0] != keys[1] || keys[0] == "" {
-		t.Errorf("got %d, %v with keys %q", status, err, keys)
+		t.Errorf("got %d, %v with keys %q; want 200 and the same key twice", status, err, keys)
 	}
 }
 
@@ -157,9 +158,9 @@ func TestTransportGivesUpBeforeTheDeadline(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if status, _, err := s.send(t, Retry{DelayMax: time.Hour}, s.order(ctx)); status != http.StatusServiceUnavailable {
-		t.Errorf("got %d, %v", status, err)
+		t.Errorf("got %d, %v; want the 503, because Retry-After is beyond the deadline", status, err)
 	}
 	if _, _, err := s.send(t, Retry{Attempts: -1}, s.order(ctx)); err == nil || len(s.seen()) != 1 {
-		t.Errorf("invalid settings: %v after %d requests", err, len(s.seen()))
+		t.Errorf("invalid settings: %v after %d requests, want an error and no new request", err, len(s.seen()))
 	}
 }

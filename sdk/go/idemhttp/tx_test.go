@@ -21,20 +21,20 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
-// onEach runs a case on every database, with a stock of its own.
-func onEach(t *testing.T, run func(t *testing.T, db *sql.DB, backend Backend)) {
+// onEachDatabase runs a test on SQLite and on PostgreSQL, each with a new stock table.
+func onEachDatabase(t *testing.T, run func(t *testing.T, db *sql.DB, backend Backend)) {
 	t.Helper()
 	for _, driver := range []string{"sqlite", "pgx"} {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
-			db, backend := stocked(t, driver)
+			db, backend := newStockDatabase(t, driver)
 			run(t, db, backend)
 		})
 	}
 }
 
-// stocked is a database with 100 snacks, and a backend over its inbox.
-func stocked(t *testing.T, driver string) (*sql.DB, Backend) {
+// newStockDatabase returns a database with a stock of 100, and a backend that uses its inbox.
+func newStockDatabase(t *testing.T, driver string) (*sql.DB, Backend) {
 	t.Helper()
 	dialect, url := "sqlite", filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
 	if driver == "pgx" {
@@ -59,12 +59,12 @@ func stocked(t *testing.T, driver string) (*sql.DB, Backend) {
 		}
 	}
 	if driver == "pgx" {
-		return db, inboxed(in, sqltx.PostgresSQLDB(db, nil))
+		return db, inboxBackend(in, sqltx.PostgresSQLDB(db, nil))
 	}
-	return db, inboxed(in, sqltx.SQLiteDB(db))
+	return db, inboxBackend(in, sqltx.SQLiteDB(db))
 }
 
-func inboxed[T any](in *inbox.Inbox, db sqltx.DB[T]) *Transactional[T] {
+func inboxBackend[T any](in *inbox.Inbox, db sqltx.DB[T]) *Transactional[T] {
 	return &Transactional[T]{Retention: time.Hour, Apply: func(ctx context.Context, e warifu.Event, run func(context.Context, T) (warifu.Completion, error)) (warifu.Result, error) {
 		return inbox.Run(ctx, in, db, e, run)
 	}}
@@ -75,7 +75,7 @@ type execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-func left100(t *testing.T, db *sql.DB) (quantity int) {
+func stockLeft(t *testing.T, db *sql.DB) (quantity int) {
 	t.Helper()
 	if err := db.QueryRowContext(t.Context(), "SELECT quantity FROM stock").Scan(&quantity); err != nil {
 		t.Fatal(err)
@@ -83,9 +83,9 @@ func left100(t *testing.T, db *sql.DB) (quantity int) {
 	return quantity
 }
 
-// takes three snacks and answers with a status.
-func takes(status *atomic.Int32) *counted {
-	return &counted{handle: func(w http.ResponseWriter, r *http.Request) {
+// takeThreeHandler subtracts 3 from the stock in the request's transaction, and responds with status.
+func takeThreeHandler(status *atomic.Int32) *countingHandler {
+	return &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
 		tx, ok := Tx[execer](r.Context())
 		if !ok {
 			http.Error(w, "no transaction", http.StatusInternalServerError)
@@ -99,17 +99,16 @@ func takes(status *atomic.Int32) *counted {
 	}}
 }
 
-// Complaint 25: effect and response are one transaction.
-func TestOverTheHandlersOwnDatabase(t *testing.T) {
+func TestEffectAndResponseCommitInOneTransaction(t *testing.T) {
 	t.Parallel()
-	onEach(t, testOverDatabase)
+	onEachDatabase(t, testEffectAndResponseCommitTogether)
 }
 
-func testOverDatabase(t *testing.T, db *sql.DB, backend Backend) {
+func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backend) {
 	t.Helper()
-	m := over(t, backend, func(c *Config) { c.ResponseBytesMax = 10 })
+	m := newMiddleware(t, backend, func(c *Config) { c.ResponseBytesMax = 10 })
 	var status atomic.Int32
-	h := takes(&status)
+	h := takeThreeHandler(&status)
 	for i, c := range []struct {
 		path     string
 		status   int32
@@ -120,75 +119,75 @@ func testOverDatabase(t *testing.T, db *sql.DB, backend Backend) {
 		{"/1", 429, 100, false},
 		{"/1", 200, 97, false},
 		{"/1", 200, 97, true},
-		{"/2", 422, 97, false}, // refused for good, its changes undone
+		{"/2", 422, 97, false}, // a stored rejection, with its changes undone
 		{"/2", 422, 97, true},
 	} {
 		status.Store(c.status)
 		w := post(m.Wrap(h), c.path, "x")
 		wantStatus(t, w, int(c.status))
 		wantReplay(t, w, c.replayed)
-		if got := left100(t, db); got != c.left || w.Body.String() != "taken" {
-			t.Errorf("%d: %d left, want %d; %s", i, got, c.left, w.Body)
+		if got := stockLeft(t, db); got != c.left || w.Body.String() != "taken" {
+			t.Errorf("step %d: %d left, want %d; body %q, want taken", i, got, c.left, w.Body)
 		}
 	}
 	wantProblem(t, post(m.Wrap(h), "/1", "y"), &keyReused)
 	if _, ok := Tx[execer](t.Context()); ok {
-		t.Error("a transaction from nowhere")
+		t.Error("Tx found a transaction in a context without a request")
 	}
-	// A response that is not kept is stored without its body, with its effect.
+	// An oversized response commits with its effect, and is replayed without its body.
 	status.Store(200)
-	long := &counted{handle: func(w http.ResponseWriter, r *http.Request) {
-		takes(&status).handle(w, r)
+	long := &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
+		takeThreeHandler(&status).handle(w, r)
 		_, _ = w.Write(make([]byte, 10))
 	}}
 	for n := range 2 {
 		w := post(m.Wrap(long), "/3", "x")
 		wantStatus(t, w, http.StatusOK)
-		if got := left100(t, db); got != 94 || (w.Body.Len() == 0) != (n > 0) || (w.Header().Get(headerOmitted) != "") != (n > 0) {
-			t.Errorf("%d: %d left, %d bytes, %v", n, got, w.Body.Len(), w.Header())
+		if got := stockLeft(t, db); got != 94 || (w.Body.Len() == 0) != (n > 0) || (w.Header().Get(headerOmitted) != "") != (n > 0) {
+			t.Errorf("request %d: %d left, %d bytes, headers %v; want 94 left and the body omitted only on the replay", n, got, w.Body.Len(), w.Header())
 		}
 	}
-	// What broke the transaction is no success, though the handler says so.
-	broken := &counted{handle: func(w http.ResponseWriter, r *http.Request) {
+	// A failed statement aborts a PostgreSQL transaction. A 200 is allowed only if the effect committed.
+	broken := &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
 		tx, _ := Tx[execer](r.Context())
-		takes(&status).handle(w, r)
+		takeThreeHandler(&status).handle(w, r)
 		if _, err := tx.ExecContext(r.Context(), "UPDATE nothing SET x = 1"); err == nil {
-			t.Error("there is a table")
+			t.Error("updating a missing table succeeded")
 		}
 	}}
-	if w := post(m.Wrap(broken), "/4", "x"); w.Code == http.StatusOK && left100(t, db) != 91 {
-		t.Errorf("%d %s, and %d left", w.Code, w.Body, left100(t, db))
+	if w := post(m.Wrap(broken), "/4", "x"); w.Code == http.StatusOK && stockLeft(t, db) != 91 {
+		t.Errorf("response %d %s with %d left, want 91 left after a 200", w.Code, w.Body, stockLeft(t, db))
 	}
 }
 
-func TestManyAtOnceOverADatabase(t *testing.T) {
+func TestConcurrentTransactionalRequestsApplyOnce(t *testing.T) {
 	t.Parallel()
-	onEach(t, testManyAtOnce)
+	onEachDatabase(t, testConcurrentRequestsApplyOnce)
 }
 
-func testManyAtOnce(t *testing.T, db *sql.DB, backend Backend) {
+func testConcurrentRequestsApplyOnce(t *testing.T, db *sql.DB, backend Backend) {
 	t.Helper()
-	m := over(t, backend, nil)
+	m := newMiddleware(t, backend, nil)
 	var status atomic.Int32
 	status.Store(200)
-	h := takes(&status)
+	h := takeThreeHandler(&status)
 	var all sync.WaitGroup
 	for range 16 {
 		all.Go(func() {
 			if w := post(m.Wrap(h), "/1", "x"); w.Code != http.StatusOK || w.Body.String() != "taken" {
-				t.Errorf("%d %s", w.Code, w.Body)
+				t.Errorf("response = %d %s, want 200 taken", w.Code, w.Body)
 			}
 		})
 	}
 	all.Wait()
-	if got := left100(t, db); got != 97 {
-		t.Errorf("%d left", got)
+	if got := stockLeft(t, db); got != 97 {
+		t.Errorf("%d left, want 97", got)
 	}
 }
 
-// A transaction that is run again has its handler run again, with the whole body
-// and a fresh response; one that was flushed cannot be.
-func TestTransactionsThatAreRepeated(t *testing.T) {
+// The handler gets the whole request body and an empty response again. If the first run has
+// flushed its response, the connection is aborted instead.
+func TestRetriedTransactionRerunsTheHandlerUnlessItFlushed(t *testing.T) {
 	t.Parallel()
 	errAgain := errors.New("serialization failure")
 	for _, flushed := range []bool{false, true} {
@@ -197,7 +196,7 @@ func TestTransactionsThatAreRepeated(t *testing.T) {
 			backend := &Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
 				_, err := run(ctx, 1)
 				if !errors.Is(err, errAgain) {
-					t.Errorf("the first run: %v", err)
+					t.Errorf("first run = %v, want the serialization failure", err)
 				}
 				done, err := run(ctx, 2)
 				if err != nil {
@@ -205,8 +204,8 @@ func TestTransactionsThatAreRepeated(t *testing.T) {
 				}
 				return warifu.Result{Stored: warifu.Stored{Body: done.Body}, Applied: true, Accepted: true}, nil
 			}}
-			m := over(t, backend, nil)
-			h := &counted{}
+			m := newMiddleware(t, backend, nil)
+			h := &countingHandler{}
 			h.handle = func(w http.ResponseWriter, r *http.Request) {
 				n, _ := Tx[int](r.Context())
 				body := make([]byte, 1)
@@ -221,15 +220,15 @@ func TestTransactionsThatAreRepeated(t *testing.T) {
 				}
 			}
 			if flushed {
-				if got := panics(func() { post(m.Wrap(h), "/1", "x") }); got != any(http.ErrAbortHandler) {
-					t.Errorf("%v, want the response cut off", got)
+				if got := recoverFrom(func() { post(m.Wrap(h), "/1", "x") }); got != any(http.ErrAbortHandler) {
+					t.Errorf("panicked with %v, want ErrAbortHandler", got)
 				}
 				wantRuns(t, h, 1)
 				return
 			}
 			w := post(m.Wrap(h), "/1", "x")
 			if w.Body.String() != "run 2 of x" || w.Header().Get("X-Run-1") != "" {
-				t.Errorf("%v %s", w.Header(), w.Body)
+				t.Errorf("headers %v, body %s; want only the second run's response", w.Header(), w.Body)
 			}
 			wantRuns(t, h, 2)
 		})

@@ -25,6 +25,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// webhookVectors is sdk/vectors/webhooks.json, which all SDKs share. GitHub holds, for a receiver
+// and for a middleware, the event IDs of one delivery to a first and a second hook.
 type webhookVectors struct {
 	GitHub map[string]struct {
 		vectorDigest
@@ -73,7 +75,7 @@ func readWebhookVectors(t *testing.T) (v webhookVectors) {
 	return v
 }
 
-// endpoint serves a preset through a Receiver or a Middleware.
+// endpoint serves a webhook preset through a Receiver or a Middleware. Its handler calls during.
 type endpoint struct {
 	http.Handler
 	runs   atomic.Int32
@@ -97,7 +99,7 @@ func newEndpoint(t *testing.T, kind string, b Backend, changes ...func(*Config))
 	}
 	run := func() { e.runs.Add(1); e.during() }
 	if kind == "middleware" {
-		m := over(t, b, func(to *Config) { *to = c })
+		m := newMiddleware(t, b, func(to *Config) { *to = c })
 		e.Handler = m.Wrap(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { run() }))) // a second mount must change nothing
 		return e
 	}
@@ -112,11 +114,13 @@ func newEndpoint(t *testing.T, kind string, b Backend, changes ...func(*Config))
 	return e
 }
 
-func (e *endpoint) github(hook, body string, edits ...edit) *httptest.ResponseRecorder {
-	signed := []edit{with("X-GitHub-Delivery", "d-1"), with("X-GitHub-Hook-ID", hook), with("X-Hub-Signature-256", "sha256="+sign([]byte(body)))}
+// postGitHub sends GitHub's signed delivery "d-1" for the given hook ID.
+func (e *endpoint) postGitHub(hook, body string, edits ...requestEdit) *httptest.ResponseRecorder {
+	signed := []requestEdit{withHeader("X-GitHub-Delivery", "d-1"), withHeader("X-GitHub-Hook-ID", hook), withHeader("X-Hub-Signature-256", "sha256="+hmacSignature([]byte(body)))}
 	return post(e, "/hooks", body, append(signed, edits...)...)
 }
 
+// want checks the response's status and the handler's total runs.
 func (e *endpoint) want(t *testing.T, w *httptest.ResponseRecorder, status int, runs int32) {
 	t.Helper()
 	if w.Code != status || e.runs.Load() != runs {
@@ -137,12 +141,14 @@ var grantAll = backendFunc(func(ctx context.Context, e warifu.Event, handler war
 	return warifu.Result{Accepted: err == nil}, err
 })
 
-func TestWebhookHooksShareADeliveryID(t *testing.T) {
+// GitHub sends one delivery ID to every hook. The first hook keeps the event ID that earlier
+// releases used, and another hook gets its own.
+func TestDeliveryRunsOnceForEachGitHubHook(t *testing.T) {
 	t.Parallel()
 	v := readWebhookVectors(t)
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
-		srv, released := warifutest.NewServer(t), v.GitHub[kind]
+		srv, vector := warifutest.NewServer(t), v.GitHub[kind]
 		wantClaim := func(event warifu.Event, want warifu.Decision) {
 			if c, err := srv.Client().Claim(t.Context(), event); err != nil || c.Decision != want {
 				t.Errorf("%s: %v, %v; want %v", event.ID, c.Decision, err, want)
@@ -151,60 +157,60 @@ func TestWebhookHooksShareADeliveryID(t *testing.T) {
 		e := newEndpoint(t, kind, srv.Client())
 		e.during = func() {
 			e.during = func() {}
-			wantClaim(released.event(released.ID), warifu.InProgress) // an older receiver
-			e.want(t, e.github("1", "x"), http.StatusConflict, 1)
-			e.want(t, e.github("2", "x"), http.StatusOK, 2)
+			wantClaim(vector.event(vector.ID), warifu.InProgress) // an older receiver
+			e.want(t, e.postGitHub("1", "x"), http.StatusConflict, 1)
+			e.want(t, e.postGitHub("2", "x"), http.StatusOK, 2)
 		}
 		for _, hook := range []string{"1", "2", "1", ""} {
-			e.want(t, e.github(hook, "x"), http.StatusOK, 2)
+			e.want(t, e.postGitHub(hook, "x"), http.StatusOK, 2)
 		}
-		wantClaim(released.event(released.ID), warifu.Duplicate)
-		wantClaim(v.Hook.event(released.ID), warifu.Duplicate)
-		wantClaim(released.event(released.SecondID), warifu.Duplicate)
+		wantClaim(vector.event(vector.ID), warifu.Duplicate)
+		wantClaim(v.Hook.event(vector.ID), warifu.Duplicate)
+		wantClaim(vector.event(vector.SecondID), warifu.Duplicate)
 
-		srv.Forget(consumer, released.ID)
-		e.want(t, e.github("2", "x"), http.StatusOK, 2)
-		e.want(t, e.github("1", "x"), http.StatusOK, 3)
+		srv.Forget(consumer, vector.ID)
+		e.want(t, e.postGitHub("2", "x"), http.StatusOK, 2)
+		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 3)
 	})
 }
 
-func TestWebhookStoredByTheRelease(t *testing.T) {
+func TestWebhookClaimedByAnEarlierReleaseDoesNotRunAgain(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
-		srv, released := warifutest.NewServer(t), readWebhookVectors(t).GitHub[kind]
+		srv, vector := warifutest.NewServer(t), readWebhookVectors(t).GitHub[kind]
 		srv.Consumer(consumer, warifutest.Policy{Hold: true})
 		old, e := srv.Client(), newEndpoint(t, kind, srv.Client())
-		c, err := old.Claim(t.Context(), released.event(released.ID))
+		c, err := old.Claim(t.Context(), vector.event(vector.ID))
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantProblem(t, e.github("1", "x"), &inFlight)
+		wantProblem(t, e.postGitHub("1", "x"), &inFlight)
 		srv.Clock.Advance(time.Minute)
-		wantProblem(t, e.github("1", "x"), &inDoubt)
+		wantProblem(t, e.postGitHub("1", "x"), &inDoubt)
 		if err := old.Complete(t.Context(), c.Grant, warifu.Completion{}); err != nil {
 			t.Fatal(err)
 		}
-		e.want(t, e.github("1", "x"), http.StatusOK, 0)
+		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 0)
 		e.wantLogged(t, "delivery=d-1", 2)
 	})
 }
 
-func TestWebhookChangedContentIsNotAnotherHook(t *testing.T) {
+func TestChangedContentForTheSameHookIsRejected(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		e := newEndpoint(t, kind, warifutest.NewServer(t).Client(), func(c *Config) { c.Fingerprint = RawContent() })
-		e.want(t, e.github("1", "x"), http.StatusOK, 1)
-		e.want(t, e.github("1", "y"), http.StatusUnprocessableEntity, 1)
-		e.want(t, e.github("2", "y"), http.StatusOK, 2)
-		e.want(t, e.github("2", "z"), http.StatusUnprocessableEntity, 2)
+		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 1)
+		e.want(t, e.postGitHub("1", "y"), http.StatusUnprocessableEntity, 1)
+		e.want(t, e.postGitHub("2", "y"), http.StatusOK, 2)
+		e.want(t, e.postGitHub("2", "z"), http.StatusUnprocessableEntity, 2)
 	})
 }
 
-func TestWebhookSvixHeaders(t *testing.T) {
+func TestStandardWebhookAcceptsSvixHeadersAsTheSameDelivery(t *testing.T) {
 	t.Parallel()
-	signed := func(prefix string) edit {
+	signed := func(prefix string) requestEdit {
 		now, mac := strconv.FormatInt(time.Now().Unix(), 10), hmac.New(sha256.New, []byte("abc"))
 		mac.Write([]byte("msg_1." + now + ".x"))
 		return func(r *http.Request) {
@@ -218,11 +224,11 @@ func TestWebhookSvixHeaders(t *testing.T) {
 		t.Helper()
 		client := warifutest.NewServer(t).Client()
 		e := newEndpoint(t, kind, client, standard)
-		e.want(t, post(e, "/hooks", "x", signed("svix"), with("X-GitHub-Hook-ID", "1")), http.StatusOK, 1)
+		e.want(t, post(e, "/hooks", "x", signed("svix"), withHeader("X-GitHub-Hook-ID", "1")), http.StatusOK, 1)
 		// An unsigned header never turns a replay into a new event.
-		e.want(t, post(e, "/hooks", "x", signed("webhook"), with("svix-id", "msg_2")), http.StatusOK, 1)
-		e.want(t, post(e, "/hooks", "x", signed("svix"), with("webhook-id", "msg_2"), with("X-GitHub-Hook-ID", "2")), http.StatusOK, 1)
-		e.want(t, post(e, "/hooks", "x", signed("svix"), with("svix-id", "msg_2")), http.StatusForbidden, 1)
+		e.want(t, post(e, "/hooks", "x", signed("webhook"), withHeader("svix-id", "msg_2")), http.StatusOK, 1)
+		e.want(t, post(e, "/hooks", "x", signed("svix"), withHeader("webhook-id", "msg_2"), withHeader("X-GitHub-Hook-ID", "2")), http.StatusOK, 1)
+		e.want(t, post(e, "/hooks", "x", signed("svix"), withHeader("svix-id", "msg_2")), http.StatusForbidden, 1)
 		other := newEndpoint(t, kind, client, standard, func(c *Config) { c.Consumer = "other" })
 		other.want(t, post(other, "/hooks", "x", signed("svix")), http.StatusOK, 1)
 	})
@@ -233,7 +239,7 @@ type signedBody struct{ text, signature string }
 
 func newSignedBody(size int) signedBody {
 	body := bytes.Repeat([]byte("x"), size)
-	return signedBody{string(body), sign(body)}
+	return signedBody{string(body), hmacSignature(body)}
 }
 
 func (b signedBody) signed(r *http.Request) {
@@ -263,25 +269,26 @@ func TestWebhookSizeLimitIsLoggedByDefault(t *testing.T) { // not parallel: it r
 		wantProblem(t, post(e, "/hooks", tooLarge, body.signed), &bodyTooLarge)
 		wantProblem(t, post(e, "/hooks", tooLarge, body.signed, func(r *http.Request) { r.ContentLength = -1 }), &bodyTooLarge)
 		if strings.Count(log.String(), "problem=body-too-large") != 2 || !strings.Contains(log.String(), "delivery=d-1") {
-			t.Errorf("logged %q", &log)
+			t.Errorf("log = %q, want two body-too-large lines and the delivery ID", &log)
 		}
 	})
 }
 
-func TestWebhookLogIsBounded(t *testing.T) {
+// Each kind of problem is logged at most 60 times a minute, and never with the request's content.
+func TestWebhookProblemLogIsRateLimited(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
-			e, forged := newEndpoint(t, kind, grantAll), with("X-Hub-Signature-256", "canary")
+			e, forged := newEndpoint(t, kind, grantAll), withHeader("X-Hub-Signature-256", "canary")
 			for range 100 {
-				wantProblem(t, e.github("1", "canary", forged), &callerUnknown)
+				wantProblem(t, e.postGitHub("1", "canary", forged), &callerUnknown)
 			}
 			e.wantLogged(t, "\n", 60)
-			wantProblem(t, e.github("1", "x", with("X-GitHub-Delivery", "")), &keyInvalid)
+			wantProblem(t, e.postGitHub("1", "x", withHeader("X-GitHub-Delivery", "")), &keyInvalid)
 			e.wantLogged(t, "problem=key-invalid", 1)
 			time.Sleep(time.Minute)
-			e.github("1", "x", forged)
+			e.postGitHub("1", "x", forged)
 			e.wantLogged(t, "suppressed=40", 1)
 			e.wantLogged(t, "canary", 0)
 		})
@@ -298,6 +305,7 @@ func TestBodyBudgetHoldsFiveBodiesAndAtLeast64MiB(t *testing.T) {
 	}
 }
 
+// The budget holds five bodies, and each handler takes 20s.
 func TestWebhookBurstWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
@@ -310,10 +318,10 @@ func TestWebhookBurstWaitsForMemory(t *testing.T) {
 			e.during = func() { time.Sleep(20 * time.Second) }
 			var accepted atomic.Int32
 			var senders sync.WaitGroup
-			signature := with("X-Hub-Signature-256", "sha256="+sign([]byte(body)))
+			signature := withHeader("X-Hub-Signature-256", "sha256="+hmacSignature([]byte(body)))
 			for i := range 11 {
 				senders.Go(func() {
-					if post(e, "/hooks", body, signature, with("X-GitHub-Delivery", strconv.Itoa(i))).Code == http.StatusOK {
+					if post(e, "/hooks", body, signature, withHeader("X-GitHub-Delivery", strconv.Itoa(i))).Code == http.StatusOK {
 						accepted.Add(1)
 					}
 				})
@@ -322,14 +330,16 @@ func TestWebhookBurstWaitsForMemory(t *testing.T) {
 			running := e.runs.Load()
 			senders.Wait()
 			if running != 5 || accepted.Load() != 10 { // the last one would have to wait for 40 s
-				t.Errorf("%d ran at once, and %d were accepted", running, accepted.Load())
+				t.Errorf("%d ran at once and %d were accepted, want 5 and 10", running, accepted.Load())
 			}
 			e.wantLogged(t, "problem=unavailable", 1)
 		})
 	})
 }
 
-func TestWebhookStalledUploadsYield(t *testing.T) {
+// Stalled uploads fill the shared body budget. A small delivery still fits, and a large one
+// evicts them after a few seconds.
+func TestStalledUploadsAreEvictedForANewDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		budget := new(BodyBudget)
@@ -350,11 +360,11 @@ func TestWebhookStalledUploadsYield(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		start := time.Now()
-		e.want(t, e.github("1", "x"), http.StatusOK, 1)
+		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 1)
 		small := time.Since(start)
 		e.want(t, post(e, "/hooks", body, largestBody().signed), http.StatusOK, 2)
 		if large := time.Since(start); small != 0 || large < 2*time.Second || large > 5*time.Second {
-			t.Errorf("the small delivery waited for %s, and the large one for %s", small, large)
+			t.Errorf("the small delivery waited %s and the large one %s, want 0 and 2s to 5s", small, large)
 		}
 		_ = hangUp.CloseWithError(io.ErrUnexpectedEOF)
 		senders.Wait()
@@ -387,7 +397,7 @@ func TestWebhookSteadyUploadsAreNotEvicted(t *testing.T) {
 	})
 }
 
-func TestWebhookFingerprintsLargeBodiesInTurn(t *testing.T) {
+func TestLargeWebhookBodiesAreFingerprintedOneAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEndpoint(t, "receiver", grantAll, func(c *Config) {
@@ -396,16 +406,16 @@ func TestWebhookFingerprintsLargeBodiesInTurn(t *testing.T) {
 		start := time.Now()
 		var senders sync.WaitGroup
 		for range 3 {
-			senders.Go(func() { e.github("1", strings.Repeat("x", 4<<20)) })
+			senders.Go(func() { e.postGitHub("1", strings.Repeat("x", 4<<20)) })
 		}
 		senders.Wait()
 		if took := time.Since(start); took < 3*time.Second || e.runs.Load() != 3 {
-			t.Errorf("%d runs took %s", e.runs.Load(), took)
+			t.Errorf("%d runs took %s, want 3 in at least 3s", e.runs.Load(), took)
 		}
 	})
 }
 
-func TestWebhookDescription(t *testing.T) {
+func TestWebhookRecordNamesItsDeliveryUnlessOmitKeyIsSet(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
@@ -415,24 +425,25 @@ func TestWebhookDescription(t *testing.T) {
 			for i, id := range []string{ids.ID, ids.SecondID} {
 				var got warifu.Description
 				e.during = func() { got = srv.Lookup(consumer, id).Description }
-				header := e.github(strconv.Itoa(i+1), "x").Header().Get(headerEventID)
+				header := e.postGitHub(strconv.Itoa(i+1), "x").Header().Get(headerEventID)
 				if header != id || got != (warifu.Description{Operation: "POST /hooks", Reference: reference}) {
-					t.Errorf("hook %d: event %s, %+v", i+1, header, got)
+					t.Errorf("hook %d: event %s with %+v, want %s with reference %q", i+1, header, got, id, reference)
 				}
 			}
-			e.github("1", "x", with("X-Hub-Signature-256", ""))
+			e.postGitHub("1", "x", withHeader("X-Hub-Signature-256", ""))
 			e.wantLogged(t, "delivery=", min(1, len(reference)))
 		}
 	})
 }
 
-func TestWebhookRetentionVectors(t *testing.T) {
+// A retention shorter than the sender's retry period is an error that ends with the command to fix it.
+func TestCheckRetentionMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	presets := map[string]*Webhook{"stripe": StripeWebhook(), "github": GitHubWebhook(), "shopify": ShopifyWebhook(), "standard": StandardWebhook()}
 	for _, c := range readWebhookVectors(t).Retention {
 		err := presets[c.Preset].CheckRetention(warifu.Policy{Consumer: consumer, Version: "1", Declared: c.Declared, Retention: time.Duration(c.Hours) * time.Hour})
 		if (err == nil) != (c.Fix == "") || err != nil && !strings.HasSuffix(err.Error(), c.Fix) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("case %+v: CheckRetention = %v, want an error ending in Fix, or nil without one", c, err)
 		}
 	}
 }
@@ -446,6 +457,8 @@ func (b *policyBackend) Policy(ctx context.Context, _ string) (warifu.Policy, er
 	return b.policy(ctx)
 }
 
+// The policy fetch hangs at first, which must not delay a delivery. Afterwards, the default
+// retention is too short for GitHub, and the fix is logged once an hour.
 func TestWebhookRetentionIsCheckedAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
@@ -457,14 +470,14 @@ func TestWebhookRetentionIsCheckedAfterAnOutage(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := &policyBackend{duplicate, func(ctx context.Context) (warifu.Policy, error) { <-ctx.Done(); return warifu.Policy{}, ctx.Err() }}
 			e, start := newEndpoint(t, kind, b), time.Now()
-			e.want(t, e.github("1", "x"), http.StatusOK, 0)
+			e.want(t, e.postGitHub("1", "x"), http.StatusOK, 0)
 			if waited := time.Since(start); waited != 0 {
 				t.Errorf("the check delayed a delivery by %s", waited)
 			}
 			b.policy = func(context.Context) (warifu.Policy, error) { return policy, err }
 			for hour := range 2 {
-				e.github("1", "x")
-				e.github("1", "x")
+				e.postGitHub("1", "x")
+				e.postGitHub("1", "x")
 				e.wantLogged(t, "warifu consumers put", hour+1)
 				time.Sleep(time.Hour)
 			}

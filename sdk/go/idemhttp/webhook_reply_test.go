@@ -76,7 +76,7 @@ func TestDeliveryIDsMatchTheVectors(t *testing.T) {
 				r := newResponder(t, client, func(c *ReceiverConfig) {
 					c.ID, c.Optional, c.Fingerprint = extractorOf(v.Fields), optional, IDOnly()
 				})
-				w := post(r, "/hooks", v.Body, with("Content-Type", v.Type))
+				w := post(r, "/hooks", v.Body, withHeader("Content-Type", v.Type))
 				if v.Problem != "" && (!optional || !v.NoID) {
 					wantProblem(t, w, problems[v.Problem])
 				} else if got := w.Header().Get(headerEventID); w.Body.String() != "done" || got != v.EventID {
@@ -101,7 +101,7 @@ func TestRepliesAreStoredAsInTheVectors(t *testing.T) {
 			}
 			record, err := client.Lookup(t.Context(), consumer, EventID("sender", "", "", "SM1"))
 			if s := record.Stored; err != nil || string(s.Body) != v.Reply.Body || s.ContentType != v.Type || !maps.Equal(s.Metadata, v.Metadata) {
-				t.Errorf("stored %+v, %v", s, err)
+				t.Errorf("stored result = %+v, %v; want the vector's body, content type and metadata", s, err)
 			}
 		})
 	}
@@ -130,7 +130,7 @@ func TestAServerErrorReplyLeavesTheOutcomeUnknown(t *testing.T) {
 
 func TestASuccessThatIsNotStoredIsNotSent(t *testing.T) {
 	t.Parallel()
-	wantProblem(t, post(newResponder(t, lost(warifu.ErrUnavailable), nil), "/hooks", "Sid=SM1"), &outcomeUnknown)
+	wantProblem(t, post(newResponder(t, completionLosingBackend(warifu.ErrUnavailable), nil), "/hooks", "Sid=SM1"), &outcomeUnknown)
 }
 
 func TestAnOversizedReplyIsSentOnce(t *testing.T) {
@@ -140,7 +140,7 @@ func TestAnOversizedReplyIsSentOnce(t *testing.T) {
 	r.reply = Reply{Status: http.StatusCreated, ContentType: "text/xml", Body: []byte(large)}
 	r.want(t, http.StatusCreated, large, 1)
 	if h := r.want(t, http.StatusCreated, "", 1); h.Get(headerOmitted) != "TOO_LARGE" || h.Get("Content-Type") != "" {
-		t.Errorf("header %v", h)
+		t.Errorf("replayed headers = %v, want the body marked TOO_LARGE and no Content-Type", h)
 	}
 }
 
@@ -176,11 +176,11 @@ func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
 		return warifu.Result{}, warifu.ErrUnavailable
 	})
 	r := newResponder(t, noClaims, func(c *ReceiverConfig) { c.ID, c.Optional = FormField("Other"), true })
-	wantProblem(t, post(r, "/hooks", "Sid=SM1", with("X-Forged", "1")), &callerUnknown)
+	wantProblem(t, post(r, "/hooks", "Sid=SM1", withHeader("X-Forged", "1")), &callerUnknown)
 	r.want(t, http.StatusOK, "done", 1)
 	r.want(t, http.StatusOK, "done", 2)
 	if d := r.seen[0]; d.ID != "" || d.Sender != "sender" || !d.Grant.Unprotected {
-		t.Errorf("delivery %+v", d)
+		t.Errorf("delivery = %+v, want the sender, no ID and an unprotected grant", d)
 	}
 	r.reply.Status = http.StatusNotFound
 	r.want(t, http.StatusNotFound, "done", 3)
@@ -196,7 +196,7 @@ func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
 
 func TestContradictoryReceiverSettingsAreRefused(t *testing.T) {
 	t.Parallel()
-	valid := newResponder(t, lost(nil), nil).cfg
+	valid := newResponder(t, completionLosingBackend(nil), nil).cfg
 	for name, change := range map[string]func(*ReceiverConfig){
 		"two handlers":  func(c *ReceiverConfig) { c.Handle = func(context.Context, Delivery) error { return nil } },
 		"no field name": func(c *ReceiverConfig) { c.ID = FormField("") },
@@ -207,7 +207,7 @@ func TestContradictoryReceiverSettingsAreRefused(t *testing.T) {
 		c := valid
 		change(&c)
 		if _, err := NewReceiver(c); err == nil {
-			t.Errorf("%s: no error", name)
+			t.Errorf("%s: NewReceiver succeeded, want an error", name)
 		}
 	}
 }

@@ -18,18 +18,18 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func sign(body []byte) string {
+func hmacSignature(body []byte) string {
 	mac := hmac.New(sha256.New, []byte("shared"))
 	mac.Write(body)
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-func receiver(t *testing.T, b Backend, handle func(ctx context.Context, d Delivery) error) *Receiver {
+func newShopReceiver(t *testing.T, b Backend, handle func(ctx context.Context, d Delivery) error) *Receiver {
 	t.Helper()
 	v, err := NewReceiver(ReceiverConfig{
 		Backend: b, Consumer: "webhooks", ID: JSONPointer("/id"), Handle: handle,
 		Sender: func(r *http.Request, body []byte) (string, error) {
-			if !hmac.Equal([]byte(r.Header.Get("X-Signature")), []byte(sign(body))) {
+			if !hmac.Equal([]byte(r.Header.Get("X-Signature")), []byte(hmacSignature(body))) {
 				return "", errors.New("wrong signature")
 			}
 			return r.Header.Get("X-Shop"), nil
@@ -42,98 +42,98 @@ func receiver(t *testing.T, b Backend, handle func(ctx context.Context, d Delive
 }
 
 func deliver(v http.Handler, shop, body string) *httptest.ResponseRecorder {
-	return post(v, "/hooks", body, with("X-Signature", sign([]byte(body))), with("X-Shop", shop))
+	return post(v, "/hooks", body, withHeader("X-Signature", hmacSignature([]byte(body))), withHeader("X-Shop", shop))
 }
 
-func accepted(t *testing.T, w *httptest.ResponseRecorder, id string) (bool, error) {
+func responseAccepts(t *testing.T, w *httptest.ResponseRecorder, id string) (bool, error) {
 	t.Helper()
 	resp := w.Result()
 	defer func() { _ = resp.Body.Close() }()
 	return Accepted(resp, id)
 }
 
-// The order table: every delivery that was accepted is told so in the same words,
-// and other content under the ID is not.
-func TestReceiver(t *testing.T) {
+// A duplicate gets the same confirmation as the first delivery. Other content under the same ID
+// is not accepted.
+func TestReceiverRunsEachDeliveryOnceAndConfirmsIt(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	total := atomic.Int64{}
-	v := receiver(t, srv.Client(), func(_ context.Context, d Delivery) error {
+	v := newShopReceiver(t, srv.Client(), func(_ context.Context, d Delivery) error {
 		var order struct{ Snacks int64 }
 		if err := json.Unmarshal(d.Body, &order); err != nil {
 			return warifu.Reject(warifu.Completion{})
 		}
 		if d.Grant.Fence == 0 || d.ID == "" || d.Sender == "" || d.Header.Get("X-Shop") != d.Sender {
-			t.Errorf("%+v", d)
+			t.Errorf("delivery = %+v, want a fence, an ID, the sender and the request's headers", d)
 		}
 		total.Add(order.Snacks)
 		return nil
 	})
 	for i, c := range []struct {
 		shop, body, id string
-		total          int64
+		total          int64 // the sum of the snacks handled so far
 		accepted       bool
 	}{
 		{"a", `{"id":"snack-7","snacks":7}`, "snack-7", 7, true},
 		{"a", `{"id":"snack-7","snacks":7}`, "snack-7", 7, true},
 		{"a", `{"id":"snack-7","snacks":8}`, "snack-7", 7, false},
 		{"a", `{"id":"snack-8","snacks":7}`, "snack-8", 14, true},
-		{"b", `{"id":"snack-7","snacks":7}`, "snack-7", 21, true}, // another sender's
-		{"a", `{"id":"bad","snacks":"x"}`, "bad", 21, true},       // refused for good
+		{"b", `{"id":"snack-7","snacks":7}`, "snack-7", 21, true}, // the same ID from another sender
+		{"a", `{"id":"bad","snacks":"x"}`, "bad", 21, true},       // a permanent rejection is also confirmed
 		{"a", `{"id":"bad","snacks":"x"}`, "bad", 21, true},
 	} {
 		w := deliver(v, c.shop, c.body)
-		ok, err := accepted(t, w, c.id)
+		ok, err := responseAccepts(t, w, c.id)
 		if ok != c.accepted || err != nil || total.Load() != c.total {
-			t.Errorf("%d: accepted %t, %v, total %d: %s", i, ok, err, total.Load(), w.Body)
+			t.Errorf("%d: accepted %t, %v, total %d: %s; want %t and %d", i, ok, err, total.Load(), w.Body, c.accepted, c.total)
 		}
 		if c.accepted && (w.Body.String() != `{"id":"`+c.id+`","accepted":true}` || w.Code != http.StatusOK || w.Header().Get(headerReplayed) != "") {
-			t.Errorf("%d: %d %v %s", i, w.Code, w.Header(), w.Body)
+			t.Errorf("delivery %d: response %d %v %s, want 200 with the confirmation and no replay header", i, w.Code, w.Header(), w.Body)
 		}
 	}
 }
 
-func TestReceiverSaysNo(t *testing.T) {
+func TestFailedDeliveryGetsAProblemWithAcceptedFalse(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
-	var answer error
+	var handlerErr error
 	runs := 0
-	v := receiver(t, srv.Client(), func(context.Context, Delivery) error { runs++; return answer })
+	v := newShopReceiver(t, srv.Client(), func(context.Context, Delivery) error { runs++; return handlerErr })
 	const body = `{"id":"o-1"}`
 	for _, c := range []struct {
-		name   string
-		answer error
-		send   func() *httptest.ResponseRecorder
-		is     *problem
-		runs   int
+		name       string
+		handlerErr error
+		send       func() *httptest.ResponseRecorder
+		want       *problem
+		runs       int
 	}{
-		{"no signature", nil, func() *httptest.ResponseRecorder { return post(v, "/hooks", body, with("X-Shop", "a")) }, &callerUnknown, 0},
+		{"no signature", nil, func() *httptest.ResponseRecorder { return post(v, "/hooks", body, withHeader("X-Shop", "a")) }, &callerUnknown, 0},
 		{"no sender", nil, func() *httptest.ResponseRecorder { return deliver(v, "", body) }, &callerUnknown, 0},
 		{"no ID", nil, func() *httptest.ResponseRecorder { return deliver(v, "a", `{}`) }, &keyMissing, 0},
 		{"two IDs", nil, func() *httptest.ResponseRecorder { return deliver(v, "a", `{"id":"a","id":"b"}`) }, &keyInvalid, 0},
-		{"nothing happened", warifu.Retryable(errors.New("busy")), func() *httptest.ResponseRecorder { return deliver(v, "a", body) }, &unavailable, 1},
+		{"retryable error", warifu.Retryable(errors.New("busy")), func() *httptest.ResponseRecorder { return deliver(v, "a", body) }, &unavailable, 1},
 		{"another event's conflict", warifu.ErrMismatch, func() *httptest.ResponseRecorder { return deliver(v, "a", body) }, &outcomeUnknown, 2},
 		{"in flight", nil, func() *httptest.ResponseRecorder { return deliver(v, "a", body) }, &inFlight, 2},
 	} {
-		answer = c.answer
+		handlerErr = c.handlerErr
 		w := c.send()
-		d := wantProblem(t, w, c.is)
+		d := wantProblem(t, w, c.want)
 		if d.Accepted == nil || *d.Accepted || runs != c.runs {
-			t.Errorf("%s: %s, %d runs", c.name, w.Body, runs)
+			t.Errorf("%s: body %s after %d runs, want accepted false after %d", c.name, w.Body, runs, c.runs)
 		}
 		if d.ID != "" {
-			if ok, err := accepted(t, w, d.ID); ok || err != nil {
-				t.Errorf("%s: accepted %t, %v", c.name, ok, err)
+			if ok, err := responseAccepts(t, w, d.ID); ok || err != nil {
+				t.Errorf("%s: Accepted = %t, %v; want false without an error", c.name, ok, err)
 			}
 		}
 	}
 	get := httptest.NewRecorder()
 	v.ServeHTTP(get, httptest.NewRequest(http.MethodGet, "/hooks", nil))
 	if get.Code != http.StatusMethodNotAllowed || get.Header().Get("Allow") != http.MethodPost {
-		t.Errorf("GET: %d %v", get.Code, get.Header())
+		t.Errorf("GET: status %d, headers %v; want 405 with Allow: POST", get.Code, get.Header())
 	}
 	if _, err := NewReceiver(ReceiverConfig{}); err == nil {
-		t.Error("nothing is taken for a configuration")
+		t.Error("NewReceiver accepted an empty configuration")
 	} else {
 		for _, want := range []string{"Backend", "Consumer", "Sender", "ID", "Handle"} {
 			if !strings.Contains(err.Error(), want) {
@@ -143,15 +143,14 @@ func TestReceiverSaysNo(t *testing.T) {
 	}
 }
 
-// Only the same ID with the boolean true proves that a delivery was accepted.
-func TestAccepted(t *testing.T) {
+func TestAcceptedRequiresTheSameIDAndABooleanTrue(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		status int
 		body   string
 		ok     bool
-		proof  bool // the receiver's word, whichever it is
+		proof  bool // the body is a valid confirmation or denial, so there is no ErrNoProof
 	}{
 		{"yes", 200, `{"id":"o-1","accepted":true}`, true, true},
 		{"yes, with more", 202, ` {"accepted" : true, "id" : "\u006f-1", "more": [{"accepted":false}]} `, true, true},
@@ -187,7 +186,7 @@ func TestAccepted(t *testing.T) {
 		resp := &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.body))}
 		ok, err := Accepted(resp, "o-1")
 		if ok != c.ok || errors.Is(err, ErrNoProof) == c.proof {
-			t.Errorf("%s: %t, %v", c.name, ok, err)
+			t.Errorf("%s: Accepted = %t, %v; want %t with ErrNoProof = %t", c.name, ok, err, c.ok, !c.proof)
 		}
 	}
 	none := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(`{"id":"","accepted":true}`))}
@@ -196,7 +195,7 @@ func TestAccepted(t *testing.T) {
 	}
 	broken := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(io.MultiReader(strings.NewReader(`{"id":"o-1","accepted":true}`), brokenReader{}))}
 	if ok, err := Accepted(broken, "o-1"); ok || !errors.Is(err, ErrNoProof) {
-		t.Errorf("a broken response: %t, %v", ok, err)
+		t.Errorf("read error: Accepted = %t, %v; want ErrNoProof", ok, err)
 	}
 }
 

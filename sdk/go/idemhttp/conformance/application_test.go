@@ -61,7 +61,9 @@ var corsApps = map[string]func(m *idemhttp.Middleware, corsFirst bool) http.Hand
 	},
 }
 
-func TestCORSAndRoutePattern(t *testing.T) {
+// In each framework, the CORS middleware may come before or after ours. The record's description
+// has the route's pattern, not the path.
+func TestFrameworksKeepCORSHeadersAndRecordTheRoutePattern(t *testing.T) {
 	t.Parallel()
 	client := devclient.New(t)
 	for name, build := range corsApps {
@@ -87,13 +89,13 @@ func TestCORSAndRoutePattern(t *testing.T) {
 					want = shopOrigin
 				}
 				if w.Code != step.status || strings.Join(w.Header().Values("Access-Control-Allow-Origin"), ",") != want {
-					t.Errorf("%s: %+v got %d with %v", key, step, w.Code, w.Header())
+					t.Errorf("%s: step %+v got %d with %v, want its status and CORS only for the shop", key, step, w.Code, w.Header())
 				}
 				id = w.Header().Get("Idempotency-Event-Id")
 			}
 			record, err := client.Lookup(t.Context(), "orders", id)
 			if got := record.Description; err != nil || got.Operation != "POST "+userRoute || got.Reference != key {
-				t.Errorf("%s: description %+v, error %v", key, got, err)
+				t.Errorf("%s: description = %+v, %v; want the route pattern and the key", key, got, err)
 			}
 		}
 	}

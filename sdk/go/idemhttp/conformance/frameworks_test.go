@@ -33,11 +33,11 @@ func init() { gin.SetMode(gin.ReleaseMode) }
 
 var errDatabase = errors.New("database is down")
 
-// retry is what a second request with the key gets.
-type retry int
+// retryOutcome is what a second request with the key gets.
+type retryOutcome int
 
 const (
-	replayed retry = iota
+	replayed retryOutcome = iota
 	replayedWithoutBody
 	blocked // 409: the outcome is unknown
 	runsAgain
@@ -90,8 +90,8 @@ func post(t *testing.T, url string) (got reply, wasReplayed bool) {
 	return got, wasReplayed
 }
 
-// compare runs an app without and with the middleware. build calls ran in its handler.
-func compare(t *testing.T, m *idemhttp.Middleware, then retry, build func(m *idemhttp.Middleware, ran func()) http.Handler) {
+// compareWithBareApp runs an app without and with the middleware. build calls ran in its handler.
+func compareWithBareApp(t *testing.T, m *idemhttp.Middleware, then retryOutcome, build func(m *idemhttp.Middleware, ran func()) http.Handler) {
 	t.Helper()
 	want, _ := post(t, serve(t, build(nil, func() {})))
 	var runs atomic.Int32
@@ -111,7 +111,7 @@ func compare(t *testing.T, m *idemhttp.Middleware, then retry, build func(m *ide
 	case replayedWithoutBody:
 		want.body = ""
 	case blocked:
-		time.Sleep(time.Second) // longer than that delay
+		time.Sleep(time.Second) // longer than echo's delay above
 		got, wasReplayed = post(t, url)
 		want = reply{status: http.StatusConflict, body: got.body}
 	case runsAgain:
@@ -122,19 +122,19 @@ func compare(t *testing.T, m *idemhttp.Middleware, then retry, build func(m *ide
 	}
 }
 
-// each runs a case through the native middleware and through the generic adapter.
-func each(t *testing.T, name string, native, adapted retry, test func(t *testing.T, native bool, then retry)) {
+// runNativeAndAdapted runs a case through the native middleware and through the generic adapter.
+func runNativeAndAdapted(t *testing.T, name string, native, adapted retryOutcome, test func(t *testing.T, native bool, then retryOutcome)) {
 	t.Helper()
 	t.Run(name+"/native", func(t *testing.T) { t.Parallel(); test(t, true, native) })
 	t.Run(name+"/adapter", func(t *testing.T) { t.Parallel(); test(t, false, adapted) })
 }
 
-func TestEcho(t *testing.T) {
+func TestEchoResponsesAreUnchangedAndRetriedCorrectly(t *testing.T) {
 	t.Parallel()
 	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         echo.HandlerFunc
-		native, adapted retry
+		native, adapted retryOutcome
 	}{
 		"created":        {func(c echo.Context) error { return c.JSON(http.StatusCreated, "made") }, replayed, replayed},
 		"no response":    {func(echo.Context) error { return nil }, replayed, replayed},
@@ -153,9 +153,9 @@ func TestEcho(t *testing.T) {
 			return errDatabase
 		}, runsAgain, runsAgain},
 	} {
-		each(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retry) {
+		runNativeAndAdapted(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retryOutcome) {
 			t.Helper()
-			compare(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
+			compareWithBareApp(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
 				app := echo.New()
 				app.Logger.SetOutput(io.Discard)
 				app.Use(middleware.Recover(), middleware.Gzip())
@@ -171,21 +171,21 @@ func TestEcho(t *testing.T) {
 	}
 }
 
-func TestEcho5(t *testing.T) {
+func TestEcho5ResponsesAreUnchangedAndRetriedCorrectly(t *testing.T) {
 	t.Parallel()
 	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         echo5.HandlerFunc
-		native, adapted retry
+		native, adapted retryOutcome
 	}{
 		"created":        {func(c *echo5.Context) error { return c.JSON(http.StatusCreated, "made") }, replayed, replayed},
 		"no response":    {func(*echo5.Context) error { return nil }, replayed, replayed},
 		"402":            {func(*echo5.Context) error { return echo5.NewHTTPError(http.StatusPaymentRequired, "declined") }, replayed, blocked},
 		"database error": {func(*echo5.Context) error { return errDatabase }, blocked, blocked},
 	} {
-		each(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retry) {
+		runNativeAndAdapted(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retryOutcome) {
 			t.Helper()
-			compare(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
+			compareWithBareApp(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
 				app := echo5.New()
 				app.Logger = slog.New(slog.DiscardHandler)
 				if m != nil && native {
@@ -217,15 +217,15 @@ func TestEchoAdapterReportsNoFalseSuccess(t *testing.T) {
 		},
 	}
 	if got, _ := post(t, start(transactional, func(echo.Context) error { return nil })); got.status != http.StatusServiceUnavailable {
-		t.Errorf("rolled back: got %+v", got)
+		t.Errorf("rolled back: got %+v, want 503", got)
 	}
 	partial := func(c echo.Context) error { panic(errors.Join(c.String(http.StatusOK, "half"), errDatabase)) }
 	if got, _, err := tryPost(t, start(devclient.New(t), partial)); err == nil {
-		t.Errorf("partial response: got %+v", got)
+		t.Errorf("partial response: got %+v, want an aborted connection", got)
 	}
 }
 
-func TestStalledClient(t *testing.T) {
+func TestStalledClientDoesNotBlockTheReplayInAnyFramework(t *testing.T) {
 	t.Parallel()
 	m, err := idemhttp.New(idemhttp.Config{
 		Backend: devclient.New(t), Consumer: "orders", SlowClientTimeout: time.Second, Wait: 30 * time.Second,
@@ -262,7 +262,7 @@ func TestStalledClient(t *testing.T) {
 	}
 }
 
-func TestEndlessGinStream(t *testing.T) {
+func TestEndlessGinStreamCompletesAfterItsClientLeaves(t *testing.T) {
 	t.Parallel()
 	m, err := idemhttp.New(idemhttp.Config{
 		Backend: devclient.New(t), Consumer: "orders", SlowClientTimeout: 250 * time.Millisecond, Wait: 30 * time.Second,
@@ -296,12 +296,12 @@ func ginWith(m *idemhttp.Middleware, native bool, outer, handler gin.HandlerFunc
 	return app
 }
 
-func TestGin(t *testing.T) {
+func TestGinResponsesAreUnchangedAndRetriedCorrectly(t *testing.T) {
 	t.Parallel()
 	m := newMiddleware(t, devclient.New(t))
 	for name, c := range map[string]struct {
 		handler         gin.HandlerFunc
-		native, adapted retry
+		native, adapted retryOutcome
 	}{
 		"created":     {func(c *gin.Context) { c.JSON(http.StatusCreated, "made") }, replayed, replayed},
 		"no response": {func(*gin.Context) {}, replayed, replayed},
@@ -330,16 +330,16 @@ func TestGin(t *testing.T) {
 			c.String(http.StatusCreated, "de")
 		}, replayed, replayed},
 	} {
-		each(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retry) {
+		runNativeAndAdapted(t, name, c.native, c.adapted, func(t *testing.T, native bool, then retryOutcome) {
 			t.Helper()
-			compare(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
+			compareWithBareApp(t, m, then, func(m *idemhttp.Middleware, ran func()) http.Handler {
 				return ginWith(m, native, func(*gin.Context) {}, func(g *gin.Context) { ran(); c.handler(g) })
 			})
 		})
 	}
 }
 
-func TestGinErrorsRenderedByOuterMiddleware(t *testing.T) {
+func TestGinErrorRenderedByOuterMiddlewareIsNotStoredAsSuccess(t *testing.T) {
 	t.Parallel()
 	m := newMiddleware(t, devclient.New(t))
 	render := func(c *gin.Context) {
@@ -349,26 +349,26 @@ func TestGinErrorsRenderedByOuterMiddleware(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		handler gin.HandlerFunc
-		then    retry
+		then    retryOutcome
 	}{
 		"Error":          {func(c *gin.Context) { _ = c.Error(errDatabase) }, blocked},
 		"AbortWithError": {func(c *gin.Context) { _ = c.AbortWithError(http.StatusBadRequest, errDatabase) }, replayedWithoutBody},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			compare(t, m, c.then, func(m *idemhttp.Middleware, ran func()) http.Handler {
+			compareWithBareApp(t, m, c.then, func(m *idemhttp.Middleware, ran func()) http.Handler {
 				return ginWith(m, true, render, func(g *gin.Context) { ran(); c.handler(g) })
 			})
 		})
 	}
 }
 
-func TestGinNoRoute(t *testing.T) {
+func TestGinNoRouteHandlerIsReplayedAndDefault404IsKept(t *testing.T) {
 	t.Parallel()
 	m := newMiddleware(t, devclient.New(t))
 	t.Run("handler", func(t *testing.T) {
 		t.Parallel()
-		compare(t, m, replayed, func(m *idemhttp.Middleware, ran func()) http.Handler {
+		compareWithBareApp(t, m, replayed, func(m *idemhttp.Middleware, ran func()) http.Handler {
 			app := gin.New()
 			if m != nil {
 				app.Use(idemgin.Middleware(m))
@@ -382,7 +382,7 @@ func TestGinNoRoute(t *testing.T) {
 		app := gin.New()
 		app.Use(idemgin.Middleware(m))
 		if got, _ := post(t, serve(t, app)); got.status != http.StatusNotFound {
-			t.Errorf("got %+v", got)
+			t.Errorf("got %+v, want 404", got)
 		}
 	})
 }

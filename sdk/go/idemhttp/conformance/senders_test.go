@@ -73,7 +73,7 @@ func TestTwilioGetsTwiML(t *testing.T) {
 		}
 	}
 	if record, err := client.Lookup(t.Context(), "sms", idemhttp.EventID("twilio", "", "", "SM1")); err != nil || record.Attempt != 1 {
-		t.Errorf("attempt %d, %v", record.Attempt, err)
+		t.Errorf("Lookup: attempt %d, %v; want a single attempt", record.Attempt, err)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 
 func keySet(keys ...any) string { return string(must(json.Marshal(map[string]any{"keys": keys}))) }
 
-func TestKeyRotationAndOutage(t *testing.T) {
+func TestKeySetFollowsRotationAndSurvivesAShortOutage(t *testing.T) {
 	t.Parallel()
 	var body atomic.Pointer[string]
 	var fetches atomic.Int32
@@ -29,15 +29,15 @@ func TestKeyRotationAndOutage(t *testing.T) {
 	}))
 	defer server.Close()
 	now := start
-	v := verifier(Config{JWKSURL: server.URL, HTTPClient: server.Client(), Clock: func() time.Time { return now }})
+	v := newVerifier(Config{JWKSURL: server.URL, HTTPClient: server.Client(), Clock: func() time.Time { return now }})
 	a, b := jose.JSONWebKey{Key: newKey(), KeyID: "a"}, jose.JSONWebKey{Key: newKey(), KeyID: "b"}
 	both, onlyB := keySet(a.Public(), b.Public()), keySet(b.Public())
 	for _, step := range []struct {
-		name, body string
-		after      time.Duration
-		key        jose.JSONWebKey
-		want       error
-		fetches    int32
+		name, keySetBody string
+		after            time.Duration   // advances the clock before the step
+		key              jose.JSONWebKey // signs the token
+		want             error
+		fetches          int32 // in total, although eight requests run at once
 	}{
 		{"first", keySet(claims{"kty": "future"}, a.Public()), 0, a, nil, 1},
 		{"too soon to fetch", both, 0, b, idemhttp.ErrInvalidToken, 1},
@@ -50,7 +50,7 @@ func TestKeyRotationAndOutage(t *testing.T) {
 		{"long outage", "<html>", keysUsableFor, b, idemhttp.ErrPrincipalUnavailable, 5},
 		{"recovery", onlyB, fetchIntervalMin, b, nil, 6},
 	} {
-		body.Store(&step.body)
+		body.Store(&step.keySetBody)
 		now = now.Add(step.after)
 		var requests sync.WaitGroup
 		for range 8 {
@@ -63,7 +63,7 @@ func TestKeyRotationAndOutage(t *testing.T) {
 	}
 }
 
-func TestKeySetResponses(t *testing.T) {
+func TestOversizedRedirectedOrUnsuitableKeySetIsNotUsed(t *testing.T) {
 	t.Parallel()
 	key := newKey()
 	good := keySet(jose.JSONWebKey{Key: key.Public()})
@@ -86,7 +86,7 @@ func TestKeySetResponses(t *testing.T) {
 		"/encryption": idemhttp.ErrInvalidToken, "/algorithm": idemhttp.ErrInvalidToken,
 	} {
 		r := bearer(sign(jose.ES256, key, nil)).WithContext(disconnected)
-		if _, err := verifier(Config{JWKSURL: server.URL + path}).Principal(r); !errors.Is(err, want) {
+		if _, err := newVerifier(Config{JWKSURL: server.URL + path}).Principal(r); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", path, err, want)
 		}
 	}

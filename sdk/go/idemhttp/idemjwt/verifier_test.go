@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	issuer = "https://id.example"
-	ann    = "jwt\n" + issuer + "\nann"
+	issuer       = "https://id.example"
+	annPrincipal = "jwt\n" + issuer + "\nann"
 )
 
 var (
@@ -66,7 +66,7 @@ func publicPEM(key crypto.Signer) []byte {
 	return toPEM("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(key.Public())))
 }
 
-func verifier(c Config) *Verifier {
+func newVerifier(c Config) *Verifier {
 	if !c.AnyIssuer {
 		c.Issuer, c.Audience = issuer, "orders"
 	}
@@ -84,7 +84,7 @@ func bearer(token string) *http.Request {
 
 func wantResult(t *testing.T, name string, v *Verifier, token string, want error) {
 	t.Helper()
-	if got, err := v.Principal(bearer(token)); !errors.Is(err, want) || (got == ann) != (want == nil) {
+	if got, err := v.Principal(bearer(token)); !errors.Is(err, want) || (got == annPrincipal) != (want == nil) {
 		t.Errorf("%s: got %q, %v; want error %v", name, got, err, want)
 	}
 }
@@ -94,7 +94,7 @@ func TestRefreshedTokenIsTheSameCaller(t *testing.T) {
 	client, runs := warifutest.NewServer(t).Client(), 0
 	down := httptest.NewServer(http.NotFoundHandler())
 	defer down.Close()
-	v := verifier(Config{Secrets: [][]byte{secret}})
+	v := newVerifier(Config{Secrets: [][]byte{secret}})
 	for i, step := range []struct {
 		verifier     *Verifier
 		token        string
@@ -108,19 +108,19 @@ func TestRefreshedTokenIsTheSameCaller(t *testing.T) {
 		{v, hs256(claims{"sub": nil}), 403, 2},
 		{v, hs256(claims{"sub": 7.5}), 403, 2},
 		{v, hs256(claims{"sub": int64(1 << 53)}), 403, 2},
-		{verifier(Config{JWKSURL: down.URL}), sign(jose.ES256, newKey(), nil), 503, 2},
+		{newVerifier(Config{JWKSURL: down.URL}), sign(jose.ES256, newKey(), nil), 503, 2},
 	} {
 		m := must(idemhttp.New(idemhttp.Config{Backend: client, Consumer: "orders", Principal: step.verifier.Principal}))
 		w := httptest.NewRecorder()
 		m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { runs++ })).ServeHTTP(w, bearer(step.token))
 		challenged := w.Header().Get("WWW-Authenticate") != ""
 		if w.Code != step.status || runs != step.runs || challenged != (w.Code == http.StatusUnauthorized) {
-			t.Errorf("step %d: status %d after %d runs, headers %v", i, w.Code, runs, w.Header())
+			t.Errorf("step %d: status %d after %d runs, headers %v; want %d after %d, with a challenge only for 401", i, w.Code, runs, w.Header(), step.status, step.runs)
 		}
 	}
 }
 
-func TestPrincipalVectors(t *testing.T) {
+func TestPrincipalsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {
 		Cases []struct {
@@ -134,17 +134,17 @@ func TestPrincipalVectors(t *testing.T) {
 	}
 	for _, c := range vectors.Cases {
 		c.Payload["iss"] = "idp"
-		v := verifier(Config{Secrets: [][]byte{secret}, AnyIssuer: true, AnyAudience: true, Claims: c.Claims})
+		v := newVerifier(Config{Secrets: [][]byte{secret}, AnyIssuer: true, AnyAudience: true, Claims: c.Claims})
 		if got, err := v.Principal(bearer(hs256(c.Payload))); got != c.Principal || (err == nil) != (got != "") {
 			t.Errorf("%s: got %q, %v; want %q", c.Name, got, err, c.Principal)
 		}
 	}
 }
 
-func TestTokenValidation(t *testing.T) {
+func TestOnlyTokensWithValidSignatureAndClaimsAreAccepted(t *testing.T) {
 	t.Parallel()
 	older := []byte(strings.Repeat("o", 32))
-	v := verifier(Config{Secrets: [][]byte{secret, older}, Algorithms: []string{"HS256"}})
+	v := newVerifier(Config{Secrets: [][]byte{secret, older}, Algorithms: []string{"HS256"}})
 	wantResult(t, "older secret", v, sign(jose.HS256, older, nil), nil)
 	wantResult(t, "within the leeway", v, hs256(claims{"exp": start.Unix() - 29}), nil)
 	wantResult(t, "several audiences", v, hs256(claims{"aud": []string{"mail", "orders"}}), nil)
@@ -166,7 +166,7 @@ func TestTokenValidation(t *testing.T) {
 	}
 }
 
-func TestPublicKeys(t *testing.T) {
+func TestEachPublicKeyFormatVerifiesOnlyItsOwnTokens(t *testing.T) {
 	t.Parallel()
 	rsaKey, ecKey, edKey := must(rsa.GenerateKey(rand.Reader, 2048)), newKey(), ed25519.NewKeyFromSeed(secret[:32])
 	certificate := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, ecKey.Public(), ecKey))
@@ -180,14 +180,14 @@ func TestPublicKeys(t *testing.T) {
 		{jose.ES256, ecKey, toPEM("CERTIFICATE", certificate)},
 		{jose.EdDSA, edKey, append(publicPEM(ecKey), publicPEM(edKey)...)},
 	} {
-		v := verifier(Config{PublicKeys: [][]byte{c.public}})
+		v := newVerifier(Config{PublicKeys: [][]byte{c.public}})
 		wantResult(t, string(c.algorithm), v, sign(c.algorithm, c.private, nil), nil)
 		wantResult(t, "public key as a secret", v, sign(jose.HS256, c.public, nil), idemhttp.ErrInvalidToken)
 		wantResult(t, "other key", v, sign(jose.ES256, newKey(), nil), idemhttp.ErrInvalidToken)
 	}
 }
 
-func TestTokenLocation(t *testing.T) {
+func TestExactlyOneTokenIsReadFromTheConfiguredLocation(t *testing.T) {
 	t.Parallel()
 	token := hs256(claims{"iss": nil, "aud": nil, "user_id": 7})
 	for i, c := range []struct {
@@ -203,13 +203,13 @@ func TestTokenLocation(t *testing.T) {
 		{Config{Cookie: "token"}, http.Header{"Authorization": {token}}, ""},
 	} {
 		c.config.Secrets, c.config.AnyIssuer, c.config.AnyAudience, c.config.Claim = [][]byte{secret}, true, true, "user_id"
-		if got, err := verifier(c.config).Principal(&http.Request{Header: c.header}); got != c.want {
-			t.Errorf("case %d: got %q, %v", i, got, err)
+		if got, err := newVerifier(c.config).Principal(&http.Request{Header: c.header}); got != c.want {
+			t.Errorf("case %d: got %q, %v; want %q", i, got, err, c.want)
 		}
 	}
 }
 
-func TestInvalidConfig(t *testing.T) {
+func TestNewRejectsInvalidOrInsecureConfigs(t *testing.T) {
 	t.Parallel()
 	public := func(key []byte) func(*Config) {
 		return func(c *Config) { c.Secrets, c.PublicKeys = nil, [][]byte{key} }

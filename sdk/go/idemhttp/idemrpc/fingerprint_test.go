@@ -61,7 +61,7 @@ func TestCanonicalFormIsTheWireFormat(t *testing.T) {
 	}
 }
 
-// Digests of these bytes are stored.
+// Digests of these bytes are stored, so a change would turn retries into mismatches.
 func TestCanonicalFormIsFixed(t *testing.T) {
 	t.Parallel()
 	fields := must(structpb.NewStruct(map[string]any{"b": true, "a": "x", "c": nil}))
@@ -88,11 +88,12 @@ func TestCanonicalFormLimitsNesting(t *testing.T) {
 		m = must(anypb.New(m))
 	}
 	if _, err := canonical(m, nil, false); !errors.Is(err, errTooDeep) {
-		t.Errorf("got %v", err)
+		t.Errorf("canonical = %v, want errTooDeep", err)
 	}
 }
 
-func TestKeyField(t *testing.T) {
+// "header" means that the field is unset or unusable, so the key comes from the header.
+func TestKeyComesFromAStringOrIntegerFieldElseTheHeader(t *testing.T) {
 	t.Parallel()
 	m := messageWith(`{"f1": "a", "f2": 7, "f3": {"f1": "b"}, "f4": "c", "f5": true, "f6": ["d"]}`,
 		"STRING", "INT64", `MESSAGE type_name: ".M"`, `MESSAGE type_name: ".google.protobuf.StringValue"`, "BOOL", "STRING label: LABEL_REPEATED")

@@ -36,21 +36,22 @@ const procedure = "/shop.Orders/Pay"
 // message stands in for an application's request and response. It has strings and a map.
 type message = errdetails.ErrorInfo
 
-type rig struct {
+// rpcTest has a Warifu server, and counts the runs of all handlers that serve starts.
+type rpcTest struct {
 	t      *testing.T
 	warifu *warifutest.Server
 	runs   atomic.Int32
 	schema any
 }
 
-func newRig(t *testing.T, policy warifutest.Policy) *rig {
+func newRPCTest(t *testing.T, policy warifutest.Policy) *rpcTest {
 	t.Helper()
-	r := &rig{t: t, warifu: warifutest.NewServer(t)}
+	r := &rpcTest{t: t, warifu: warifutest.NewServer(t)}
 	r.warifu.Consumer("orders", policy)
 	return r
 }
 
-func (r *rig) config(c idemrpc.Config) idemrpc.Config {
+func (r *rpcTest) config(c idemrpc.Config) idemrpc.Config {
 	c.Consumer, c.Logger = "orders", slog.New(slog.DiscardHandler)
 	if c.Backend == nil {
 		c.Backend = r.warifu.Client()
@@ -61,8 +62,8 @@ func (r *rig) config(c idemrpc.Config) idemrpc.Config {
 	return c
 }
 
-// declare gives the method a schema, as generated code does.
-func (r *rig) declare(level string) {
+// setIdempotencyLevel gives the method a schema, as generated code does.
+func (r *rpcTest) setIdempotencyLevel(level string) {
 	var file descriptorpb.FileDescriptorProto
 	err := prototext.Unmarshal([]byte(`name: "shop.proto" package: "shop" dependency: "google/rpc/error_details.proto" service {name: "Orders"
 		method {name: "Pay" input_type: ".google.rpc.ErrorInfo" output_type: ".google.rpc.ErrorInfo" options {idempotency_level: `+level+`}}}`), &file)
@@ -76,7 +77,7 @@ func (r *rig) declare(level string) {
 type payFunc func(key string, request *message, options ...connect.ClientOption) (*message, error)
 
 // serve starts a replica, whose schema of the request is R.
-func serve[R any](r *rig, c idemrpc.Config, handle func(context.Context, *R) (*message, error)) payFunc {
+func serve[R any](r *rpcTest, c idemrpc.Config, handle func(context.Context, *R) (*message, error)) payFunc {
 	m, err := idemrpc.New(r.config(c))
 	if err != nil {
 		r.t.Fatal(err)
@@ -118,7 +119,8 @@ func summary(response *message, err error) string {
 	return failure.Code().String()
 }
 
-func (r *rig) want(got, want string, runs int32) {
+// want checks a call's summary and the total runs.
+func (r *rpcTest) want(got, want string, runs int32) {
 	r.t.Helper()
 	if got != want || r.runs.Load() != runs {
 		r.t.Fatalf("got %q after %d runs, want %q after %d", got, r.runs.Load(), want, runs)
@@ -127,9 +129,9 @@ func (r *rig) want(got, want string, runs int32) {
 
 func eventID(key string) string { return idemhttp.EventID("acme", http.MethodPost, procedure, key) }
 
-func TestWhatEachCodeDoesToTheKey(t *testing.T) {
+func TestErrorCodeDecidesWhetherTheKeyIsStoredReleasedOrHeld(t *testing.T) {
 	t.Parallel()
-	const stored, released, left = "stored", "released", "left"
+	const stored, released, inFlight = "stored", "released", "left"
 	for _, c := range []struct {
 		config idemrpc.Config
 		codes  []connect.Code
@@ -137,13 +139,13 @@ func TestWhatEachCodeDoesToTheKey(t *testing.T) {
 	}{
 		{codes: []connect.Code{3, 5, 6, 9, 11}, want: stored},
 		{codes: []connect.Code{7, 8, 10, 16}, want: released},
-		{codes: []connect.Code{1, 2, 4, 12, 13, 14, 15}, want: left},
+		{codes: []connect.Code{1, 2, 4, 12, 13, 14, 15}, want: inFlight},
 		{idemrpc.Config{FinalCodes: []code.Code{code.Code_ABORTED, code.Code_INTERNAL}}, []connect.Code{10, 13}, stored},
 		{idemrpc.Config{RetryCodes: []code.Code{code.Code_NOT_FOUND, code.Code_UNAVAILABLE}}, []connect.Code{5, 14}, released},
 		{idemrpc.Config{ServerErrors: idemhttp.ReleaseServerErrors}, []connect.Code{13}, released},
 		{idemrpc.Config{ServerErrors: idemhttp.ReplayServerErrors}, []connect.Code{13}, stored},
 	} {
-		r := newRig(t, warifutest.Policy{})
+		r := newRPCTest(t, warifutest.Policy{})
 		for _, failure := range c.codes {
 			r.runs.Store(0)
 			pay, name := serve(r, c.config, failing(failure)), failure.String()
@@ -160,11 +162,12 @@ func TestWhatEachCodeDoesToTheKey(t *testing.T) {
 	}
 }
 
-func TestIdempotencyLevels(t *testing.T) {
+// NO_SIDE_EFFECTS calls are never deduplicated. IDEMPOTENT ones are if they have a key.
+func TestIdempotentMethodsNeedNoKey(t *testing.T) {
 	t.Parallel()
 	for level, runs := range map[string]int32{"NO_SIDE_EFFECTS": 3, "IDEMPOTENT": 2} {
-		r := newRig(t, warifutest.Policy{})
-		r.declare(level)
+		r := newRPCTest(t, warifutest.Policy{})
+		r.setIdempotencyLevel(level)
 		pay := serve(r, idemrpc.Config{}, paid[message])
 		r.want(summary(pay("", &message{})), "paid", 1)
 		r.want(summary(pay("k1", &message{})), "paid", 2)
@@ -172,10 +175,10 @@ func TestIdempotencyLevels(t *testing.T) {
 	}
 }
 
-func TestOutage(t *testing.T) {
+func TestOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	t.Parallel()
 	for _, failOpen := range []bool{false, true} {
-		r := newRig(t, warifutest.Policy{FailOpen: failOpen})
+		r := newRPCTest(t, warifutest.Policy{FailOpen: failOpen})
 		pay := serve(r, idemrpc.Config{}, paid[message])
 		r.want(summary(pay("k1", &message{})), "paid", 1)
 		r.warifu.Unavailable(0, warifutest.CallClaim)
@@ -189,7 +192,7 @@ func TestOutage(t *testing.T) {
 
 func TestResponseIsNotSentUnlessItIsStored(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	pay := serve(r, idemrpc.Config{Lease: time.Second}, paid[message])
 	down := r.warifu.Unavailable(0, warifutest.CallComplete)
 	r.want(summary(pay("k1", &message{})), "unavailable OUTCOME_UNKNOWN", 1)
@@ -198,10 +201,10 @@ func TestResponseIsNotSentUnlessItIsStored(t *testing.T) {
 	r.want(summary(pay("k1", &message{}, connect.WithInterceptors(retrying))), "paid", 1)
 }
 
-func TestOperatorResolvesACall(t *testing.T) {
+func TestCallInDoubtReplaysTheOperatorsResolution(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{Hold: true})
-	r.declare("IDEMPOTENCY_UNKNOWN")
+	r := newRPCTest(t, warifutest.Policy{Hold: true})
+	r.setIdempotencyLevel("IDEMPOTENCY_UNKNOWN")
 	pay := serve(r, idemrpc.Config{}, failing(connect.CodeInternal))
 	r.want(summary(pay("k1", &message{})), "internal", 1)
 	r.want(summary(pay("k2", &message{})), "internal", 2)
@@ -209,7 +212,7 @@ func TestOperatorResolvesACall(t *testing.T) {
 	r.want(summary(pay("k1", &message{})), "aborted IN_DOUBT", 2)
 	r.want(summary(pay("k2", &message{})), "aborted IN_DOUBT", 2)
 	if d := r.warifu.Lookup("orders", eventID("k1")).Description; d.Operation != "POST "+procedure || d.Reference != "k1" {
-		t.Errorf("description %+v", d)
+		t.Errorf("description = %+v, want the procedure and the key", d)
 	}
 	r.warifu.ResolveDone("orders", eventID("k1"), warifu.Completion{ContentType: "application/json", Body: []byte(`{"reason": "by hand"}`)})
 	r.warifu.ResolveDone("orders", eventID("k2"), warifu.Completion{})
@@ -217,11 +220,11 @@ func TestOperatorResolvesACall(t *testing.T) {
 	r.want(summary(pay("k2", &message{})), "failed_precondition RESPONSE_GONE", 2)
 }
 
-func TestOversizedResults(t *testing.T) {
+func TestOversizedResponseIsGoneButAnOversizedErrorKeepsItsCode(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("x", 2000)
 	for limit, policy := range map[int]warifutest.Policy{1024: {}, 0: {ResultBytesMax: 1024}} {
-		r := newRig(t, policy)
+		r := newRPCTest(t, policy)
 		pay := serve(r, idemrpc.Config{ResponseBytesMax: limit}, func(_ context.Context, request *message) (*message, error) {
 			if request.GetReason() == "fail" {
 				return nil, connect.NewError(connect.CodeNotFound, errors.New(large))
@@ -236,9 +239,10 @@ func TestOversizedResults(t *testing.T) {
 	}
 }
 
-func TestRollingDeployThatAddsFields(t *testing.T) {
+// The older replica's request type has no fields, so it sees all of them as unknown.
+func TestReplicasWithDifferentSchemasReplayEachOther(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	older, newer := serve(r, idemrpc.Config{}, paid[emptypb.Empty]), serve(r, idemrpc.Config{}, paid[message])
 	request := &message{Reason: "tea", Domain: "shop"}
 	r.want(summary(older("k1", request)), "paid", 1)
@@ -253,9 +257,9 @@ func TestRollingDeployThatAddsFields(t *testing.T) {
 	r.want(summary(older("k3", request, connect.WithProtoJSON())), "paid", 3)
 }
 
-func TestFieldOrderAndIgnoredFields(t *testing.T) {
+func TestFingerprintIgnoresFieldOrderAndIgnoredFields(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	pay := serve(r, idemrpc.Config{IgnoreFields: []string{"google.rpc.ErrorInfo.metadata"}}, paid[message])
 	r.want(summary(pay("k1", &message{Reason: "tea", Domain: "shop"})), "paid", 1)
 	reversed := &message{Domain: "shop", Metadata: map[string]string{"sent": "later"}}
@@ -263,9 +267,9 @@ func TestFieldOrderAndIgnoredFields(t *testing.T) {
 	r.want(summary(pay("k1", reversed)), "paid", 1)
 }
 
-func TestPreviousPrincipal(t *testing.T) {
+func TestKeyOfThePreviousPrincipalStillReplays(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	r.want(summary(serve(r, idemrpc.Config{}, paid[message])("k1", &message{})), "paid", 1)
 	pay := serve(r, idemrpc.Config{
 		Principal: func(*http.Request) (string, error) { return "acme/ann", nil },
@@ -277,7 +281,7 @@ func TestPreviousPrincipal(t *testing.T) {
 
 func TestRetriedTransactionGetsTheOriginalRequest(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	type run = func(context.Context, string) (warifu.Completion, error)
 	backend := &idemhttp.Transactional[string]{Apply: func(ctx context.Context, _ warifu.Event, run run) (warifu.Result, error) {
 		_, _ = run(ctx, " rolled back")
@@ -292,9 +296,9 @@ func TestRetriedTransactionGetsTheOriginalRequest(t *testing.T) {
 	r.want(summary(pay("k1", &message{Reason: "tea"})), "tea committed", 2)
 }
 
-func TestHandlerTimeoutAndRelease(t *testing.T) {
+func TestTimedOutHandlerCanReleaseItsKey(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	pay := serve(r, idemrpc.Config{HandlerTimeout: time.Second}, func(ctx context.Context, _ *message) (*message, error) {
 		<-ctx.Done()
 		idemhttp.Release(ctx)
@@ -304,9 +308,9 @@ func TestHandlerTimeoutAndRelease(t *testing.T) {
 	r.want(summary(serve(r, idemrpc.Config{}, paid[message])("k1", &message{})), "paid", 2)
 }
 
-func TestInvalidConfig(t *testing.T) {
+func TestNewRejectsInvalidConfigs(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	const service = "/warifu.v1.ProblemService/"
 	if _, err := idemrpc.New(r.config(idemrpc.Config{Methods: []string{service, service + "ListProblems"}})); err != nil {
 		t.Fatal(err)

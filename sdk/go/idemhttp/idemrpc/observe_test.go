@@ -9,9 +9,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func TestObservedCallsReplayAfterTheSwitch(t *testing.T) {
+// In observe mode every call runs. The last call goes to a middleware that deduplicates.
+func TestEnforcingInterceptorReplaysObservedCalls(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, warifutest.Policy{})
+	r := newRPCTest(t, warifutest.Policy{})
 	client := r.warifu.Client(warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.DiscardHandler)))
 	pay := serve(r, idemrpc.Config{Backend: client}, paid[message])
 	r.want(summary(pay("k1", &message{Reason: "a"})), "paid", 1)
@@ -20,7 +21,7 @@ func TestObservedCallsReplayAfterTheSwitch(t *testing.T) {
 	r.want(summary(pay("k2", &message{Reason: "b"})), "paid", 4)
 	r.want(summary(pay("", &message{})), "paid", 5)
 	if err := client.Close(); err != nil || client.Observed() != (warifu.ObserveStats{Recorded: 2, Duplicates: 1, Mismatches: 1, Unusable: 1}) {
-		t.Errorf("%+v, %v", client.Observed(), err)
+		t.Errorf("stats = %+v, Close = %v; want 2 recorded, 1 duplicate, 1 mismatch and 1 unusable", client.Observed(), err)
 	}
 	r.want(summary(serve(r, idemrpc.Config{}, paid[message])("k1", &message{Reason: "a"})), "paid", 5)
 }

@@ -41,7 +41,7 @@ var clients = map[string]func(*testing.T, string, *idemrpc.ClientConfig) client{
 	"connect-go v2 gRPC": connect2Client(connecthttp.WithGRPC()),
 }
 
-func failed(code codes.Code, message string, header http.Header, details ...any) result {
+func errorResult(code codes.Code, message string, header http.Header, details ...any) result {
 	r := result{code.String(), message, header}
 	for _, detail := range details {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok {
@@ -80,7 +80,7 @@ func grpcClient(t *testing.T, address string, c *idemrpc.ClientConfig) client {
 			}
 		}
 		if s := status.Convert(err); s != nil {
-			return failed(s.Code(), s.Message(), got, s.Details()...)
+			return errorResult(s.Code(), s.Message(), got, s.Details()...)
 		}
 		if len(head["x-cost"])+len(trailer["x-run"]) > 0 {
 			t.Errorf("headers %v and trailers %v are mixed up", head, trailer)
@@ -117,7 +117,7 @@ func connectClient(options ...connect.ClientOption) func(*testing.T, string, *id
 				for _, detail := range failure.Details() {
 					details = append(details, must(detail.Value()))
 				}
-				return failed(codes.Code(failure.Code()), failure.Message(), failure.Meta(), details...)
+				return errorResult(codes.Code(failure.Code()), failure.Message(), failure.Meta(), details...)
 			}
 			maps.Copy(response.Header(), response.Trailer())
 			return result{text: response.Msg.GetUsername(), metadata: response.Header()}
@@ -156,7 +156,7 @@ func connect2Client(options ...connecthttp.Option) func(*testing.T, string, *ide
 			for _, detail := range failure.Details() {
 				details = append(details, must(connectproto.UnmarshalErrorDetail(detail)))
 			}
-			return failed(codes.Code(failure.Code()), failure.Message(), got, details...)
+			return errorResult(codes.Code(failure.Code()), failure.Message(), got, details...)
 		}
 	}
 }

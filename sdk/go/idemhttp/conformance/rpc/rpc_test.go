@@ -32,8 +32,8 @@ import (
 
 const headerKey = "Idempotency-Key"
 
-// scene is one server with an account of its own.
-type scene struct {
+// rpcTest runs servers of one library for a separate account, and counts their handlers' runs.
+type rpcTest struct {
 	t       *testing.T
 	backend *warifu.Client
 	server  string
@@ -41,7 +41,7 @@ type scene struct {
 	runs    atomic.Int32
 }
 
-func (s *scene) start(c idemrpc.Config, handle func(ctx context.Context, run int32) *status.Status) (address string) {
+func (s *rpcTest) start(c idemrpc.Config, handle func(ctx context.Context, run int32) *status.Status) (address string) {
 	c.Backend, c.Consumer = s.backend, "orders"
 	c.Principal = func(r *http.Request) (string, error) { return s.account + r.Header.Get("X-Org"), nil }
 	return servers[s.server](s.t, must(idemrpc.New(c)), func(ctx context.Context) (string, *status.Status) {
@@ -54,7 +54,8 @@ func (s *scene) start(c idemrpc.Config, handle func(ctx context.Context, run int
 	})
 }
 
-func (s *scene) want(got result, want string, runs int32) {
+// want checks a call's response text (or its error code and reason) and the total runs.
+func (s *rpcTest) want(got result, want string, runs int32) {
 	s.t.Helper()
 	if got.text != want || s.runs.Load() != runs {
 		s.t.Fatalf("got %+v after %d runs, want %q after %d", got, s.runs.Load(), want, runs)
@@ -71,7 +72,7 @@ func keyed(key string) http.Header { return http.Header{headerKey: {key}} }
 
 type connectFunc = func(address string, c *idemrpc.ClientConfig) client
 
-var cases = map[string]func(*scene, connectFunc){
+var cases = map[string]func(*rpcTest, connectFunc){
 	"replay": testReplay, "key field": testKeyField, "transient error": testTransientError, "panic": testPanic,
 	"concurrent duplicates": testConcurrentDuplicates, "caller leaves": testCallerLeaves, "client retries": testClientRetries,
 	"client stops": testClientStops,
@@ -82,7 +83,7 @@ func speaks(server, library string) bool {
 	return server != "grpc-go" || library == "grpc-go" || library == "connect-go v2 gRPC"
 }
 
-func TestEveryClientWithEveryServer(t *testing.T) {
+func TestEveryClientLibraryGetsIdempotentCallsFromEveryServer(t *testing.T) {
 	t.Parallel()
 	backend := devclient.New(t)
 	for server := range servers {
@@ -93,7 +94,7 @@ func TestEveryClientWithEveryServer(t *testing.T) {
 			for name, run := range cases {
 				t.Run(server+"/"+library+"/"+name, func(t *testing.T) {
 					t.Parallel()
-					run(&scene{t: t, backend: backend, server: server, account: rand.Text()},
+					run(&rpcTest{t: t, backend: backend, server: server, account: rand.Text()},
 						func(address string, c *idemrpc.ClientConfig) client { return connect(t, address, c) })
 				})
 			}
@@ -105,7 +106,7 @@ func declined(context.Context, int32) *status.Status {
 	return must(status.New(codes.FailedPrecondition, "declined: 100% ✗").WithDetails(&errdetails.ErrorInfo{Reason: "NO_FUNDS"}))
 }
 
-func testReplay(s *scene, connect connectFunc) {
+func testReplay(s *rpcTest, connect connectFunc) {
 	for want, handle := range map[string]func(context.Context, int32) *status.Status{"run 1": succeed, "FailedPrecondition NO_FUNDS": declined} {
 		s.runs.Store(0)
 		call, ctx, key := connect(s.start(idemrpc.Config{}, handle), nil), s.t.Context(), keyed(want)
@@ -113,7 +114,7 @@ func testReplay(s *scene, connect connectFunc) {
 		first := call(ctx, order(), key)
 		s.want(first, want, 1)
 		if h := first.metadata; h.Get("Set-Cookie") == "" || h.Get("Authentication-Info") == "" || h.Get("Idempotent-Replayed") != "" {
-			s.t.Errorf("first metadata %v", h)
+			s.t.Errorf("first call's metadata = %v, want the handler's credentials and no replay marker", h)
 		}
 		for range 3 {
 			again := call(ctx, order(), key)
@@ -130,16 +131,16 @@ func wantReplayOf(t *testing.T, first, again result) {
 	t.Helper()
 	for _, name := range []string{"X-Run", "X-Cost", "X-Raw-Bin", "Idempotency-Event-Id", "Idempotency-Expires"} {
 		if got := again.metadata.Get(name); got == "" || got != first.metadata.Get(name) {
-			t.Errorf("%s: replayed %q for %q", name, got, first.metadata.Get(name))
+			t.Errorf("%s: replayed %q, want %q", name, got, first.metadata.Get(name))
 		}
 	}
 	h := again.metadata
 	if again.message != first.message || h.Get("Idempotent-Replayed") != "true" || h.Get("Set-Cookie")+h.Get("Authentication-Info")+h.Get("Warifu-Code") != "" {
-		t.Errorf("replayed %+v for %+v", again, first)
+		t.Errorf("replayed %+v for %+v, want the same message, the replay marker and no credentials", again, first)
 	}
 }
 
-func testKeyField(s *scene, connect connectFunc) {
+func testKeyField(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{KeyField: "response_status.message", Optional: true}, succeed), nil)
 	ctx, request := s.t.Context(), order()
 	s.want(call(ctx, request, nil), "run 1", 1)
@@ -162,20 +163,20 @@ func failOnce(c codes.Code) func(context.Context, int32) *status.Status {
 	}
 }
 
-func testTransientError(s *scene, connect connectFunc) {
+func testTransientError(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{}, failOnce(codes.ResourceExhausted)), nil)
 	s.want(call(s.t.Context(), order(), keyed("k")), "ResourceExhausted", 1)
 	s.want(call(s.t.Context(), order(), keyed("k")), "run 2", 2)
 	s.want(call(s.t.Context(), order(), keyed("k")), "run 2", 2)
 }
 
-func testPanic(s *scene, connect connectFunc) {
+func testPanic(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{}, func(context.Context, int32) *status.Status { panic("after the effect") }), nil)
 	s.want(call(s.t.Context(), order(), keyed("k")), "Internal", 1)
 	s.want(call(s.t.Context(), order(), keyed("k")), "Aborted IN_FLIGHT", 1)
 }
 
-func testConcurrentDuplicates(s *scene, connect connectFunc) {
+func testConcurrentDuplicates(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{Wait: 30 * time.Second}, succeed), nil)
 	results := make([]result, 8)
 	var running sync.WaitGroup
@@ -188,7 +189,7 @@ func testConcurrentDuplicates(s *scene, connect connectFunc) {
 	}
 }
 
-func testCallerLeaves(s *scene, connect connectFunc) {
+func testCallerLeaves(s *rpcTest, connect connectFunc) {
 	ctx, leave := context.WithTimeout(s.t.Context(), time.Minute)
 	defer leave()
 	proceed := make(chan struct{})
@@ -209,7 +210,7 @@ func testCallerLeaves(s *scene, connect connectFunc) {
 }
 
 // The first run is refused, and the second outlasts its attempt and the next one.
-func testClientRetries(s *scene, connect connectFunc) {
+func testClientRetries(s *rpcTest, connect connectFunc) {
 	const attemptTimeout = time.Second
 	call := connect(s.start(idemrpc.Config{}, func(ctx context.Context, run int32) *status.Status {
 		if run == 2 {
@@ -224,7 +225,8 @@ func testClientRetries(s *scene, connect connectFunc) {
 	}
 }
 
-func testClientStops(s *scene, connect connectFunc) {
+// The client retries ResourceExhausted, but not Aborted, Internal or an error that was replayed.
+func testClientStops(s *rpcTest, connect connectFunc) {
 	var attempts atomic.Int32
 	count := func(*http.Request, string) time.Time { attempts.Add(1); return time.Time{} }
 	for _, c := range []struct {
@@ -244,7 +246,7 @@ func testClientStops(s *scene, connect connectFunc) {
 
 func TestLibrariesReplayEachOther(t *testing.T) {
 	t.Parallel()
-	s := &scene{t: t, backend: devclient.New(t), account: "acme"}
+	s := &rpcTest{t: t, backend: devclient.New(t), account: "acme"}
 	for first := range servers {
 		s.runs.Store(0)
 		s.server = first
@@ -262,9 +264,9 @@ func TestLibrariesReplayEachOther(t *testing.T) {
 	}
 }
 
-func TestStreamsAndUnprotectedMethods(t *testing.T) {
+func TestKeyedStreamsAreRefusedAndUnprotectedMethodsPass(t *testing.T) {
 	t.Parallel()
-	s := &scene{t: t, backend: devclient.New(t), account: "acme"}
+	s := &rpcTest{t: t, backend: devclient.New(t), account: "acme"}
 	withKey := metadata.AppendToOutgoingContext(t.Context(), headerKey, "k")
 	stream := func(ctx context.Context, c idemrpc.Config, key string) codes.Code {
 		service := pb.NewTestServiceClient(dial(t, s.start(c, succeed)))
@@ -275,7 +277,7 @@ func TestStreamsAndUnprotectedMethods(t *testing.T) {
 		all, other := idemrpc.Config{KeyField: "response_status.message"}, idemrpc.Config{Methods: []string{pb.TestService_EmptyCall_FullMethodName}}
 		got := [...]codes.Code{stream(t.Context(), all, ""), stream(withKey, all, ""), stream(t.Context(), all, "k"), stream(withKey, other, "")}
 		if got != [...]codes.Code{codes.OK, codes.Unimplemented, codes.Unimplemented, codes.OK} {
-			t.Errorf("%s: streams got %v", s.server, got)
+			t.Errorf("%s: stream codes = %v, want Unimplemented only for a keyed stream of a protected method", s.server, got)
 		}
 		s.runs.Store(0)
 		s.want(grpcClient(t, s.start(other, succeed), nil)(t.Context(), order(), nil), "run 1", 1)
@@ -292,7 +294,7 @@ func TestStreamsAndUnprotectedMethods(t *testing.T) {
 
 func TestServiceConfigRetriesKeepTheKey(t *testing.T) {
 	t.Parallel()
-	s := &scene{t: t, backend: devclient.New(t), server: "grpc-go", account: "acme"}
+	s := &rpcTest{t: t, backend: devclient.New(t), server: "grpc-go", account: "acme"}
 	keys := make(chan string, 2)
 	address := s.start(idemrpc.Config{RetryCodes: []code.Code{code.Code_UNAVAILABLE}}, func(ctx context.Context, run int32) *status.Status {
 		keys <- metadata.ValueFromIncomingContext(ctx, headerKey)[0]
@@ -305,7 +307,7 @@ func TestServiceConfigRetriesKeepTheKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, second := <-keys, <-keys; first != second {
-		t.Errorf("keys %q and %q", first, second)
+		t.Errorf("keys = %q and %q, want the same", first, second)
 	}
 }
 
@@ -325,7 +327,7 @@ func TestMiddlewareAndProxyRefuseGRPC(t *testing.T) {
 		for _, library := range libraries {
 			got := clients[library](t, address, nil)(t.Context(), order(), keyed("k"))
 			if got.text != "Unimplemented" || !strings.HasPrefix(got.message, "rpc-unsupported") {
-				t.Errorf("%s: got %+v", library, got)
+				t.Errorf("%s: got %+v, want Unimplemented with rpc-unsupported", library, got)
 			}
 		}
 	}

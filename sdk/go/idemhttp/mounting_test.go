@@ -18,68 +18,69 @@ import (
 // sdk/vectors/http.json covers forms, presets and statuses over HTTP. These tests cover
 // what only Go code can set up.
 
-func TestWebhookConfigErrors(t *testing.T) {
+func TestInvalidWebhookConfigsAreRejected(t *testing.T) {
 	t.Parallel()
-	backend, valid := lost(nil), GitHubWebhook("secret")
+	backend, valid := completionLosingBackend(nil), GitHubWebhook("secret")
 	handle := func(context.Context, Delivery) error { return nil }
 	for i, webhook := range []*Webhook{{}, StripeWebhook(), GitHubWebhook(""), ShopifyWebhook("a", ""), StandardWebhook("whsec_"), StandardWebhook("whpk_abc")} {
 		_, middlewareErr := New(Config{Backend: backend, Consumer: consumer, Webhook: webhook})
 		_, receiverErr := NewReceiver(ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: webhook, Handle: handle})
 		if middlewareErr == nil || receiverErr == nil {
-			t.Errorf("%d: accepted: %v, %v", i, middlewareErr, receiverErr)
+			t.Errorf("webhook %d: New = %v and NewReceiver = %v, want both to fail", i, middlewareErr, receiverErr)
 		}
 	}
-	for i, c := range []Config{{Principal: byAccount}, {Optional: true}, {Key: Header("X-Id")}} {
+	for i, c := range []Config{{Principal: principalFromAccountHeader}, {Optional: true}, {Key: Header("X-Id")}} {
 		c.Backend, c.Consumer, c.Webhook = backend, consumer, valid
 		if _, err := New(c); err == nil {
-			t.Errorf("%d: accepted beside Webhook", i)
+			t.Errorf("config %d: New accepted an option that conflicts with Webhook", i)
 		}
 	}
 	if _, err := NewReceiver(ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: valid, Handle: handle, ID: Header("X-Id")}); err == nil {
-		t.Error("accepted an ID beside Webhook")
+		t.Error("NewReceiver accepted an ID together with Webhook")
 	}
 }
 
-// A Standard Webhooks sender disables an endpoint that responds with 410.
+// An operator resolved the event as rejected, without a stored response. The status must not be
+// 410, because a Standard Webhooks sender then disables the endpoint.
 func TestResolvedWebhookIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	backend := backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
 		return warifu.Result{Replayed: true, Accepted: true, Stored: warifu.Stored{Outcome: warifu.Rejected}}, warifu.ErrRejected
 	})
-	m := over(t, backend, func(c *Config) { c.Principal, c.Webhook = nil, GitHubWebhook("secret") })
+	m := newMiddleware(t, backend, func(c *Config) { c.Principal, c.Webhook = nil, GitHubWebhook("secret") })
 	const signature = "sha256=117eca332f7e13ccb8e4574e4f33daa212a9231353670c2b8b4797df0bb77afa" // of "x", by openssl dgst -sha256 -hmac secret
-	wantStatus(t, post(m.Wrap(created()), "/hooks", "x", with("X-GitHub-Delivery", "1"), with("X-Hub-Signature-256", signature)), http.StatusOK)
+	wantStatus(t, post(m.Wrap(createdHandler()), "/hooks", "x", withHeader("X-GitHub-Delivery", "1"), withHeader("X-Hub-Signature-256", signature)), http.StatusOK)
 }
 
 func TestConsumedBodyIsLoggedByDefault(t *testing.T) { // not parallel: it replaces the default logger
 	var log bytes.Buffer
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	m := over(t, lost(nil), nil)
-	wantProblem(t, post(m.Wrap(created()), "/orders", "x", func(r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }), &internal)
+	m := newMiddleware(t, completionLosingBackend(nil), nil)
+	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x", func(r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }), &internal)
 	if !strings.Contains(log.String(), errBodyRead.Error()) {
-		t.Errorf("logged %q", log.String())
+		t.Errorf("log = %q, want errBodyRead", log.String())
 	}
 }
 
 func TestClosedBodyIsASetUpError(t *testing.T) {
 	t.Parallel()
-	m := over(t, lost(nil), func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) })
+	m := newMiddleware(t, completionLosingBackend(nil), func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) })
 	closed := func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(http.ErrBodyReadAfterClose)) }
-	wantProblem(t, post(m.Wrap(created()), "/orders", "x", closed), &internal)
+	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x", closed), &internal)
 }
 
 func TestKeyIsClaimedOnceAroundAnotherConsumer(t *testing.T) {
 	t.Parallel()
-	outer, srv := setup(t, nil)
-	between := over(t, srv.Client(), func(c *Config) { c.Consumer = "other" })
-	wantStatus(t, post(outer.Wrap(between.Wrap(outer.Wrap(created()))), "/orders", "x"), http.StatusCreated)
+	outer, srv := newMiddlewareAndServer(t, nil)
+	between := newMiddleware(t, srv.Client(), func(c *Config) { c.Consumer = "other" })
+	wantStatus(t, post(outer.Wrap(between.Wrap(outer.Wrap(createdHandler()))), "/orders", "x"), http.StatusCreated)
 }
 
-func TestMountedTwiceAroundABodyReader(t *testing.T) {
+func TestMiddlewareMountedTwiceAroundABodyReaderRunsOnce(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, nil)
-	h := created()
+	m, _ := newMiddlewareAndServer(t, nil)
+	h := createdHandler()
 	app := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		m.Wrap(h).ServeHTTP(w, r)
@@ -90,9 +91,11 @@ func TestMountedTwiceAroundABodyReader(t *testing.T) {
 	wantRuns(t, h, 1)
 }
 
-func TestPanicAfterResponding(t *testing.T) {
+// A response is provably complete if it reaches its Content-Length, is valid JSON, or has status
+// 204. Otherwise the key stays in flight, and the retry gets 409.
+func TestPanicAfterAProvablyCompleteResponseStillStoresIt(t *testing.T) {
 	t.Parallel()
-	m, _ := setup(t, func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) }, warifutest.Policy{})
+	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) }, warifutest.Policy{})
 	for i, c := range []struct {
 		header, value, body string
 		status, retry       int
@@ -105,15 +108,15 @@ func TestPanicAfterResponding(t *testing.T) {
 		{"Content-Type", "text/plain", "", http.StatusCreated, http.StatusConflict},
 		{"Content-Type", "text/plain", "", http.StatusNoContent, http.StatusNoContent},
 	} {
-		h := &counted{handle: func(w http.ResponseWriter, _ *http.Request) {
+		h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(c.header, c.value)
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 			panic("boom")
 		}}
 		path := "/orders/" + strconv.Itoa(i)
-		if got := panics(func() { post(m.Wrap(h), path, "x") }); got != "boom" {
-			t.Errorf("%d: panicked with %v", i, got)
+		if got := recoverFrom(func() { post(m.Wrap(h), path, "x") }); got != "boom" {
+			t.Errorf("case %d: panicked with %v, want boom", i, got)
 		}
 		wantStatus(t, post(m.Wrap(h), path, "x"), c.retry)
 		wantRuns(t, h, 1)
@@ -123,7 +126,7 @@ func TestPanicAfterResponding(t *testing.T) {
 func TestPanicAfterRespondingRollsBack(t *testing.T) {
 	t.Parallel()
 	committed := false
-	m := over(t, &Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
+	m := newMiddleware(t, &Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
 		_, err := run(ctx, 1)
 		committed = err == nil
 		return warifu.Result{Accepted: committed}, err
@@ -132,7 +135,7 @@ func TestPanicAfterRespondingRollsBack(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 		panic("boom")
 	}))
-	if got := panics(func() { post(h, "/orders", "x") }); got != "boom" || committed {
-		t.Errorf("panicked with %v; committed: %t", got, committed)
+	if got := recoverFrom(func() { post(h, "/orders", "x") }); got != "boom" || committed {
+		t.Errorf("panicked with %v, committed = %t; want boom and no commit", got, committed)
 	}
 }
