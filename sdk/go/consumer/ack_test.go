@@ -40,7 +40,7 @@ func (r scriptedReceipt) Ack(ctx context.Context, _ *warifu.Stored) error { retu
 func (r scriptedReceipt) AckRevoked(_ context.Context, result *warifu.Stored) { r.ackRevoked(result) }
 
 func TestEveryAcknowledgementHasItsFullTimeout(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		var acks atomic.Int32
 		r.cfg.Broker = editingBroker{Broker: r.broker, edit: func(d *consumer.Delivery) {
 			d.Receipt = scriptedReceipt{Receipt: d.Receipt, ack: func(ctx context.Context) error {
@@ -56,16 +56,18 @@ func TestEveryAcknowledgementHasItsFullTimeout(t *testing.T) {
 			elapse(10 * time.Second)
 		}
 		if acks.Load() != 3 {
-			r.Errorf("%d acknowledgements had their timeout", acks.Load())
+			r.Errorf("%d acknowledgements had a full timeout of 15s, want 3", acks.Load())
 		}
 	})
 }
 
+// The broker takes the message back while its handler runs. The adapter still gets the result,
+// even if an outage keeps it from being stored.
 func TestRevokedMessageReportsItsResult(t *testing.T) {
 	t.Parallel()
 	for name, outage := range map[string]bool{"recorded": false, "unrecorded": true} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				var got atomic.Value
 				revoked := make(chan struct{})
 				r.cfg.Broker = editingBroker{Broker: r.broker, edit: func(d *consumer.Delivery) {
@@ -81,7 +83,7 @@ func TestRevokedMessageReportsItsResult(t *testing.T) {
 				r.start()
 				r.broker.source <- consumer.Message{ID: "a"}
 				if elapse(5 * time.Minute); got.Load() != "output" {
-					r.Errorf("AckRevoked got %v", got.Load())
+					r.Errorf("AckRevoked got %v, want the handler's output", got.Load())
 				}
 			})
 		})

@@ -12,9 +12,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// hanging makes the handler hang for IDs that start with "hung".
-func (r *rig) hanging(cancellable bool) {
-	r.before = func(ctx context.Context, m *consumer.Message) error {
+// makeHandlerHang makes the handler hang for IDs that start with "hung". If it is not cancellable,
+// it ignores its context, and the loop has to abandon it.
+func (r *loopTest) makeHandlerHang(cancellable bool) {
+	r.beforeEffect = func(ctx context.Context, m *consumer.Message) error {
 		if !strings.HasPrefix(m.ID, "hung") {
 			return nil
 		}
@@ -29,10 +30,10 @@ func (r *rig) hanging(cancellable bool) {
 func TestHandlerTimeoutIsAFailure(t *testing.T) {
 	for name, cancellable := range map[string]bool{"cancellable": true, "abandoned": false} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.HandlerTimeout, r.cfg.MaxAttempts = time.Second, 2
-				r.hanging(cancellable)
-				for i, id := range numbered("e", 180) {
+				r.makeHandlerHang(cancellable)
+				for i, id := range numberedIDs("e", 180) {
 					if i%9 == 0 {
 						r.send("hung" + id)
 					}
@@ -40,11 +41,11 @@ func TestHandlerTimeoutIsAFailure(t *testing.T) {
 				}
 				r.start()
 				elapse(10 * time.Second)
-				r.wantEffects(numbered("e", 180)...)
+				r.wantEffects(numberedIDs("e", 180)...)
 				elapse(2 * time.Minute)
-				r.wantDead(poisoned(20)...)
+				r.wantAllAckedWithDeadLetters(handlerFailedReasons(20)...)
 				if s := r.consumer.Stats(); (s.Abandoned == 0) != cancellable {
-					r.Errorf("%+v", s)
+					r.Errorf("stats = %+v, want abandoned handlers only if they ignore cancellation", s)
 				}
 			})
 		})
@@ -52,11 +53,11 @@ func TestHandlerTimeoutIsAFailure(t *testing.T) {
 }
 
 func TestLateSuccessOfAnAbandonedHandlerIsStored(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.HandlerTimeout = time.Second
-		r.before = func(ctx context.Context, _ *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 			if time.Sleep(20 * time.Second); !errors.Is(context.Cause(ctx), consumer.ErrHandlerTimeout) {
-				r.Errorf("cause = %v", context.Cause(ctx))
+				r.Errorf("context cause = %v, want ErrHandlerTimeout", context.Cause(ctx))
 			}
 			return nil
 		}
@@ -64,45 +65,45 @@ func TestLateSuccessOfAnAbandonedHandlerIsStored(t *testing.T) {
 		r.start()
 		elapse(2 * time.Minute)
 		r.wantEffects("a")
-		r.wantDead()
+		r.wantAllAckedWithDeadLetters()
 		if s := r.consumer.Stats(); s.Abandoned != 0 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want no abandoned handler left", s)
 		}
 	})
 }
 
 func TestHungHandlerIsReportedAndShutdownIsBounded(t *testing.T) {
-	run(t, func(r *rig) {
-		r.hanging(false)
+	runLoopTest(t, func(r *loopTest) {
+		r.makeHandlerHang(false)
 		r.send("hung")
 		r.start()
 		elapse(45 * time.Second)
-		if age := r.consumer.Stats().OldestMessageAge; age < 44*time.Second || r.logged("WARN", "event_id=hung", "handler_running=true") != 1 {
-			r.Errorf("age %s; log %q", age, r.lines)
+		if age := r.consumer.Stats().OldestMessageAge; age < 44*time.Second || r.countLogLines("WARN", "event_id=hung", "handler_running=true") != 1 {
+			r.Errorf("oldest message age = %s, log %q; want at least 44s and one warning about the hung handler", age, r.logLines)
 		}
-		began := time.Now()
-		if err := errors.Join(r.stop(), r.client.Close()); err != nil || time.Since(began) > 29*time.Second {
-			r.Errorf("stopped after %s: %v", time.Since(began), err)
+		start := time.Now()
+		if err := errors.Join(r.stop(), r.client.Close()); err != nil || time.Since(start) > 29*time.Second {
+			r.Errorf("stopped after %s with %v, want a clean stop within 29s", time.Since(start), err)
 		}
-		r.wantBroker(1, 0, 1)
+		r.wantDeliveredAckedReleased(1, 0, 1)
 	})
 }
 
-func TestLogLinesNameTheEvent(t *testing.T) {
+func TestLogLinesNameTheEventUnlessIDsAreHidden(t *testing.T) {
 	for name, hide := range map[string]bool{"shown": false, "hidden": true} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.server.Consumer("orders", warifutest.Policy{Hold: true})
 				r.cfg.HideEventIDs, r.cfg.MaxAttempts = hide, 5
-				r.failing("", forever, warifu.Retryable(errHandler))
+				r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 				r.claimElsewhere("secret-parked")
 				elapse(time.Minute)
 				r.sendKeyed("k", "secret-poison", "secret-parked")
 				r.start()
 				elapse(time.Minute)
 				const lines = 4 + 1 + 1 // failures, dead letter, parking
-				if r.logged("position=at-k") != lines || r.logged("secret") != map[bool]int{false: lines}[hide] {
-					r.Errorf("log = %q", r.lines)
+				if r.countLogLines("position=at-k") != lines || r.countLogLines("secret") != map[bool]int{false: lines}[hide] {
+					r.Errorf("log = %q, want 6 lines with the position, and event IDs only if shown", r.logLines)
 				}
 			})
 		})

@@ -21,41 +21,42 @@ var (
 	errAny          = errors.New("any error")
 )
 
-// instance is one instance of a serverless function, on virtual time.
-type instance struct {
+// functionInstance is one instance of a serverless function, on virtual time.
+type functionInstance struct {
 	t       *testing.T
 	srv     *warifutest.Server
 	link    *warifutest.Link
 	client  *warifu.Client
 	cfg     consumer.BatchConfig
 	timeout time.Duration
-	thaw    chan struct{}
+	thaw    chan struct{} // resumes a handler that hangs
 
 	mu      sync.Mutex
 	effects []string
 }
 
-func runInstance(t *testing.T, policy warifutest.Policy, test func(*instance)) {
+func runFunctionInstance(t *testing.T, policy warifutest.Policy, test func(*functionInstance)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		srv.Clock.Run()
 		srv.Consumer("orders", policy)
-		test(newInstance(t, srv))
+		test(newFunctionInstance(t, srv))
 	})
 }
 
-func newInstance(t *testing.T, srv *warifutest.Server) *instance {
+func newFunctionInstance(t *testing.T, srv *warifutest.Server) *functionInstance {
 	t.Helper()
-	f := &instance{t: t, srv: srv, link: srv.NewLink(), timeout: time.Minute, thaw: make(chan struct{})}
+	f := &functionInstance{t: t, srv: srv, link: srv.NewLink(), timeout: time.Minute, thaw: make(chan struct{})}
 	f.client = f.link.Client()
 	t.Cleanup(func() { close(f.thaw) })
 	f.cfg = consumer.BatchConfig{Name: "orders", ID: consumer.MessageID(), Handler: consumer.Service(f.client, f.handle), Logger: slog.New(slog.DiscardHandler)}
 	return f
 }
 
-// handle does what the message's "do" header says, or else sleeps for the duration in it.
-func (f *instance) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (done warifu.Completion, _ error) {
+// handle acts on the message's "do" header, or else sleeps for the duration in it. "die" simulates
+// a killed process: the instance loses the server, and the handler never returns.
+func (f *functionInstance) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (done warifu.Completion, _ error) {
 	switch m.Header("do") {
 	case "fail":
 		return done, warifu.Retryable(errBatchHandler)
@@ -79,8 +80,9 @@ func (f *instance) handle(ctx context.Context, m *consumer.Message, _ warifu.Gra
 	return done, nil
 }
 
-// invoke processes messages of the form ID/do/group/body. Missing errors stand for nil.
-func (f *instance) invoke(messages string, want ...error) {
+// invoke processes one batch of space-separated messages, each of the form ID/do/orderKey/body.
+// It checks each message's error against want. Missing errors stand for nil.
+func (f *functionInstance) invoke(messages string, want ...error) {
 	f.t.Helper()
 	var deliveries []consumer.Delivery
 	for m := range strings.FieldsSeq(messages) {
@@ -104,7 +106,7 @@ func (f *instance) invoke(messages string, want ...error) {
 	}
 }
 
-func (f *instance) wantEffects(want ...string) {
+func (f *functionInstance) wantEffects(want ...string) {
 	f.t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,16 +115,18 @@ func (f *instance) wantEffects(want ...string) {
 	}
 }
 
-func (f *instance) wantState(id string, want warifu.State) {
+func (f *functionInstance) wantState(id string, want warifu.State) {
 	f.t.Helper()
 	if got := f.srv.Lookup("orders", id).State; got != want {
 		f.t.Errorf("%s is %v, want %v", id, got, want)
 	}
 }
 
-func TestBatchOutcomes(t *testing.T) {
+// In order: a success, its duplicate, other content, a failure, a panic, no ID, a rejection, and
+// a skipped message.
+func TestBatchReturnsAnErrorForEachUnfinishedMessage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.Skip = func(m *consumer.Message) bool { return m.ID == "skip" }
 		f.invoke("a/10s a a///other b/fail c/panic / d/reject skip", nil, nil, warifu.ErrMismatch, errBatchHandler, errAny, errAny)
 		f.invoke("c b", warifu.ErrInProgress)
@@ -132,9 +136,9 @@ func TestBatchOutcomes(t *testing.T) {
 	})
 }
 
-func TestBatchKeepsOrder(t *testing.T) {
+func TestBatchFailureBlocksLaterMessagesOfItsOrderKey(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.invoke("a/2s/x b//x c/fail/x d//x //y e//y f/1s/z", nil, nil, errBatchHandler, consumer.ErrBlocked, errAny, consumer.ErrBlocked)
 		f.wantState("d", warifu.StateAbsent)
 		f.invoke("c/1s/x d//x d//y c//y")
@@ -144,7 +148,7 @@ func TestBatchKeepsOrder(t *testing.T) {
 
 func TestBatchStartsOnlyWhatCanFinish(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{Hold: true}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
 		f.cfg.Concurrency = 1
 		f.invoke("a/20s b/20s c/20s", nil, nil, consumer.ErrNoTime)
 		f.timeout = 0
@@ -158,9 +162,11 @@ func TestBatchStartsOnlyWhatCanFinish(t *testing.T) {
 	})
 }
 
-func TestBatchAwaitsCompletions(t *testing.T) {
+// A handler that returns only when it is canceled still leaves time to store its completion. A
+// completion that cannot be stored is sent in the next invocation, without a second run.
+func TestBatchSucceedsOnlyOnceTheCompletionIsStored(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.link.Unavailable(2, warifutest.CallComplete)
 		f.invoke("a/wait")
 		f.wantState("a", warifu.StateCompleted)
@@ -173,12 +179,12 @@ func TestBatchAwaitsCompletions(t *testing.T) {
 	})
 }
 
-func TestBatchKilled(t *testing.T) {
+func TestEventOfAKilledInstanceIsFreeOrInDoubtSoonAfterItsDeadline(t *testing.T) {
 	t.Parallel()
 	for hold, want := range map[bool]error{false: nil, true: warifu.ErrInDoubt} {
-		runInstance(t, warifutest.Policy{Hold: hold}, func(f *instance) {
+		runFunctionInstance(t, warifutest.Policy{Hold: hold}, func(f *functionInstance) {
 			f.invoke("a//x b/die/x", nil, consumer.ErrHandlerTimeout)
-			next := newInstance(f.t, f.srv)
+			next := newFunctionInstance(f.t, f.srv)
 			next.invoke("a b", nil, warifu.ErrInProgress)
 			next.wantEffects()
 			time.Sleep(2 * time.Second)
@@ -187,11 +193,11 @@ func TestBatchKilled(t *testing.T) {
 	}
 }
 
-func TestBatchRecovery(t *testing.T) {
+func TestBatchRecoveryLookupResolvesEventsInDoubt(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{Hold: true}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
 		f.invoke("found/hang absent/hang unknown/hang", errAny, errAny, errAny)
-		next := newInstance(f.t, f.srv)
+		next := newFunctionInstance(f.t, f.srv)
 		lookup := func(_ context.Context, m *consumer.Message, _ warifu.Doubt) (done warifu.Completion, found bool, err error) {
 			if m.ID == "unknown" {
 				err = errBatchHandler
@@ -206,14 +212,14 @@ func TestBatchRecovery(t *testing.T) {
 	})
 }
 
-func TestBatchFrozen(t *testing.T) {
+func TestFrozenHandlerCompletesAfterItsInstanceThaws(t *testing.T) {
 	t.Parallel()
 	for _, leaseMax := range []time.Duration{0, 20 * time.Second} {
-		runInstance(t, warifutest.Policy{Hold: true, LeaseMax: leaseMax}, func(f *instance) {
+		runFunctionInstance(t, warifutest.Policy{Hold: true, LeaseMax: leaseMax}, func(f *functionInstance) {
 			deadline := f.srv.Clock.Now().Add(f.timeout)
 			f.invoke("a/hang/x b//x c", consumer.ErrHandlerTimeout, consumer.ErrNoTime)
 			if extra := f.srv.Lookup("orders", "a").LeaseUntil.Sub(deadline); extra < time.Second || extra > 2*time.Second {
-				f.t.Errorf("the lease ends %v after the deadline", extra)
+				f.t.Errorf("the lease ends %v after the deadline, want 1s to 2s", extra)
 			}
 			time.Sleep(4 * time.Second)
 			f.invoke("a", warifu.ErrInDoubt)
@@ -226,9 +232,9 @@ func TestBatchFrozen(t *testing.T) {
 	}
 }
 
-func TestBatchAwaitsHungHandlers(t *testing.T) {
+func TestAwaitHungHandlersWaitsForHandlersButNotForAnOutage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.AwaitHungHandlers = true
 		f.invoke("a/59.5s")
 		f.link.Unavailable(0, warifutest.CallComplete)
@@ -236,9 +242,10 @@ func TestBatchAwaitsHungHandlers(t *testing.T) {
 	})
 }
 
+// The cached policy allows a longer lease than the server now does.
 func TestBatchSurvivesAStalePolicy(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.invoke("a")
 		f.srv.Consumer("orders", warifutest.Policy{LeaseMax: 5 * time.Second})
 		f.invoke("b/20s")
@@ -246,9 +253,9 @@ func TestBatchSurvivesAStalePolicy(t *testing.T) {
 	})
 }
 
-func TestBatchOutage(t *testing.T) {
+func TestBatchRetriesABriefOutageAndFailsClosedInALongOne(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.link.Unavailable(3, warifutest.CallClaim)
 		f.invoke("a")
 		f.link.Unavailable(0)
@@ -259,8 +266,8 @@ func TestBatchOutage(t *testing.T) {
 
 func TestBatchFailsOpenOnlyDuringTheOutage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{FailOpen: true}, func(f *instance) {
-		newInstance(f.t, f.srv).invoke("x y z")
+	runFunctionInstance(t, warifutest.Policy{FailOpen: true}, func(f *functionInstance) {
+		newFunctionInstance(f.t, f.srv).invoke("x y z")
 		f.link.Unavailable(3, warifutest.CallClaim)
 		f.link.Unavailable(1, warifutest.CallReconcile)
 		f.invoke("a")

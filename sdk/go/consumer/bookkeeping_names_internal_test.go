@@ -12,7 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
-func TestBookkeepingNames(t *testing.T) {
+// The loop stores its own state, such as crash markers and retry schedules, as events. Workers of
+// every SDK and version must derive the same IDs for them.
+func TestBookkeepingEventIDsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var v struct {
 		EventID      string `json:"event_id"`

@@ -8,7 +8,7 @@ func TestFullMapDropsOneEntryForANewKeyOnly(t *testing.T) {
 		m.put(key, key, 3)
 		m.update(key, 3, func(v int) int { return v + 1 })
 		if v, _ := m.get(key); v != key+1 || len(m.entries) != min(key+1, 3) {
-			t.Fatalf("after key %d: %v", key, m.entries)
+			t.Fatalf("after key %d: entries = %v, want its updated value and at most 3 entries", key, m.entries)
 		}
 	}
 }

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-func TestCarriedCompletionVectors(t *testing.T) {
+// A worker that stops during an outage puts an unrecorded completion in a header of a parked copy.
+func TestCarriedCompletionHeaderMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var v struct {
 		Valid []struct {
@@ -23,18 +24,18 @@ func TestCarriedCompletionVectors(t *testing.T) {
 		err = json.Unmarshal(data, &v)
 	}
 	if err != nil || len(v.Valid) == 0 {
-		t.Fatal(err)
+		t.Fatalf("loaded %d vectors with error %v, want some", len(v.Valid), err)
 	}
 	for _, want := range v.Valid {
 		c := decodeCompletion("id=a" + want.Header)
 		if c == nil || c.encode(true) != want.Header || c.omitted != want.Omitted || c.done.Outcome.String() != want.Outcome ||
 			string(c.done.Body) != want.Body || c.done.ContentType != want.ContentType || !maps.Equal(c.done.Metadata, want.Metadata) {
-			t.Errorf("%s: got %+v", want.Header, c)
+			t.Errorf("%s: decoded %+v, want %+v and the same header when encoded", want.Header, c, want)
 		}
 	}
 	for _, header := range v.Invalid {
 		if c := decodeCompletion(header); c != nil {
-			t.Errorf("%s: got %+v", header, c)
+			t.Errorf("%s: decoded %+v, want nil for an invalid header", header, c)
 		}
 	}
 }

@@ -13,9 +13,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// stopInOutage runs the events on a worker that loses Warifu for good before they finish, and stops it.
+// A worker that stops during an outage cannot store its completions. It parks a copy of each
+// message, which carries the completion in a header, and the next worker stores it.
+
+// stopInOutage runs the events on a worker that loses Warifu before they finish, and stops it.
 // The next worker has a new client, as a new process would.
-func (r *rig) stopInOutage(done warifu.Completion, ids ...string) {
+func (r *loopTest) stopInOutage(done warifu.Completion, ids ...string) {
 	r.Helper()
 	handle := func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 		time.Sleep(2 * time.Second)
@@ -24,7 +27,7 @@ func (r *rig) stopInOutage(done warifu.Completion, ids ...string) {
 	}
 	link := r.server.NewLink()
 	client := link.Client()
-	r.cfg.Handler, r.broker.limit = consumer.Service(client, handle), 100
+	r.cfg.Handler, r.broker.deliveryLimit = consumer.Service(client, handle), 100
 	r.send(ids...)
 	r.start()
 	elapse(time.Second)
@@ -33,7 +36,7 @@ func (r *rig) stopInOutage(done warifu.Completion, ids ...string) {
 	if err := r.stop(); err != nil {
 		r.Fatal(err)
 	}
-	_ = client.Close() // it reports the completions
+	_ = client.Close() // fails, because completions are unrecorded
 	elapse(time.Minute)
 	r.cfg.Handler = consumer.Service(r.client, handle)
 }
@@ -41,23 +44,23 @@ func (r *rig) stopInOutage(done warifu.Completion, ids ...string) {
 func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
 	result := warifu.Completion{Body: []byte("paid"), ContentType: "text/plain", Metadata: map[string]string{"k": "v"}}
 	for name, c := range map[string]struct {
-		done       warifu.Completion
-		hold       bool
-		headerRoom int
-		omitted    warifu.Omission
+		done           warifu.Completion
+		hold           bool
+		headerBytesMax int
+		omitted        warifu.Omission
 	}{
-		"regrant":              {done: result},
-		"hold":                 {done: result, hold: true},
-		"rejected":             {done: warifu.Completion{Outcome: warifu.Rejected, Body: []byte("no")}},
-		"large result":         {done: warifu.Completion{Body: make([]byte, 100<<10)}},
-		"no room for a result": {done: warifu.Completion{Body: make([]byte, 2000)}, headerRoom: 1000, omitted: warifu.TooLarge},
-		"invalid completion":   {done: warifu.Completion{ContentType: strings.Repeat("x", 300)}, hold: true, omitted: warifu.TooLarge},
+		"regrant":                         {done: result},
+		"hold":                            {done: result, hold: true},
+		"rejected":                        {done: warifu.Completion{Outcome: warifu.Rejected, Body: []byte("no")}},
+		"large result":                    {done: warifu.Completion{Body: make([]byte, 100<<10)}},
+		"result too large for the header": {done: warifu.Completion{Body: make([]byte, 2000)}, headerBytesMax: 1000, omitted: warifu.TooLarge},
+		"invalid completion":              {done: warifu.Completion{ContentType: strings.Repeat("x", 300)}, hold: true, omitted: warifu.TooLarge},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.connect(closeMayFail{r.T})
+			runLoopTest(t, func(r *loopTest) {
+				r.useNewServer(closeMayFail{r.T})
 				r.server.Consumer("orders", warifutest.Policy{Hold: c.hold})
-				r.broker.headerRoom = c.headerRoom
+				r.broker.headerBytesMax = c.headerBytesMax
 				r.stopInOutage(c.done, "a", "b", "a")
 				r.start()
 				elapse(2 * time.Minute)
@@ -65,10 +68,10 @@ func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
 				got := r.server.Lookup("orders", "a").Stored
 				whole := string(got.Body) == string(c.done.Body) && got.ContentType == c.done.ContentType && got.Metadata["k"] == c.done.Metadata["k"]
 				if got.Omitted != c.omitted || c.omitted == warifu.NotOmitted && !whole || got.Outcome != max(c.done.Outcome, warifu.Succeeded) {
-					r.Errorf("stored %+v", got)
+					r.Errorf("stored %+v, want the first run's outcome, and its whole result unless omitted (%s)", got, c.omitted)
 				}
-				if s := r.broker.state(); s.acked+s.released != s.delivered || len(s.dead) > 0 || r.logged("ERROR") > 0 {
-					r.Errorf("broker %+v; log %q", s, r.lines)
+				if s := r.broker.state(); s.acked+s.released != s.delivered || len(s.dead) > 0 || r.countLogLines("ERROR") > 0 {
+					r.Errorf("broker %+v, log %q; want every delivery settled, no dead letter and no error", s, r.logLines)
 				}
 			})
 		})
@@ -76,8 +79,8 @@ func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
 }
 
 func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.stopInOutage(warifu.Completion{Body: []byte("paid")}, "a")
 		parked := <-r.broker.parking
 		r.send("a")
@@ -87,7 +90,7 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 		elapse(time.Minute)
 		r.wantEffects("a")
 		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" || got.Attempt != 2 {
-			r.Errorf("record %+v", got)
+			r.Errorf("record = %+v, want the carried result, stored by attempt 2", got)
 		}
 	})
 }
@@ -95,11 +98,11 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {
 		t.Run(duplicateAfter.String(), func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.connect(closeMayFail{r.T})
+			runLoopTest(t, func(r *loopTest) {
+				r.useNewServer(closeMayFail{r.T})
 				r.stopInOutage(warifu.Completion{}, "a")
 				carrier := <-r.broker.parking
-				for _, id := range numbered("e", 150) {
+				for _, id := range numberedIDs("e", 150) {
 					r.broker.parking <- consumer.Message{ID: id, Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
 				}
 				r.broker.parking <- carrier
@@ -115,8 +118,8 @@ func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 
 // The second worker has only the copy, and the first only the duplicates. They fill its slots.
 func TestDuplicateOnAnotherWorkerDoesNotRun(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.cfg.Concurrency = 2
 		r.stopInOutage(warifu.Completion{}, "a", "b")
 		copies := r.broker.parking
@@ -131,10 +134,10 @@ func TestDuplicateOnAnotherWorkerDoesNotRun(t *testing.T) {
 	})
 }
 
-// twoSteps handles a second event after the message's own.
-type twoSteps struct{ consumer.Handler }
+// twoEventHandler handles a second event after the message's own.
+type twoEventHandler struct{ consumer.Handler }
 
-func (h twoSteps) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+func (h twoEventHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 	if first := h.Handler.Handle(ctx, e, m); !first.Result.Accepted {
 		return first
 	}
@@ -142,18 +145,18 @@ func (h twoSteps) Handle(ctx context.Context, e warifu.Event, m *consumer.Messag
 	return h.Handler.Handle(ctx, e, m)
 }
 
-// prefixed claims each event under another ID.
-type prefixed struct{ consumer.Handler }
+// prefixingHandler claims each event under another ID.
+type prefixingHandler struct{ consumer.Handler }
 
-func (h prefixed) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+func (h prefixingHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 	e.ID = "tenant/" + e.ID
 	return h.Handler.Handle(ctx, e, m)
 }
 
 func TestCarriedCompletionFollowsTheEventThatAWrapperClaims(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
-		r.wrap = func(h consumer.Handler) consumer.Handler { return prefixed{h} }
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.wrap = func(h consumer.Handler) consumer.Handler { return prefixingHandler{h} }
 		r.stopInOutage(warifu.Completion{}, "a")
 		r.start()
 		elapse(time.Minute)
@@ -161,21 +164,22 @@ func TestCarriedCompletionFollowsTheEventThatAWrapperClaims(t *testing.T) {
 	})
 }
 
-func TestCarriedCompletionDoesNotAnswerForAnotherEvent(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+// The second effect is that of the event "a/mail".
+func TestCarriedCompletionIsNotUsedForAnotherEvent(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.claimElsewhere("a/mail")
 		r.stopInOutage(warifu.Completion{}, "a")
-		r.cfg.Handler = twoSteps{r.cfg.Handler}
+		r.cfg.Handler = twoEventHandler{r.cfg.Handler}
 		r.start()
 		elapse(time.Minute)
 		r.wantEffects("a", "a")
 	})
 }
 
-func TestCarriedCompletionDoesNotAnswerForOtherContent(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+func TestCarriedCompletionIsNotUsedForOtherContent(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.stopInOutage(warifu.Completion{}, "a")
 		r.server.Forget("orders", "a")
 		parked := <-r.broker.parking
@@ -183,7 +187,7 @@ func TestCarriedCompletionDoesNotAnswerForOtherContent(t *testing.T) {
 		r.broker.parking <- consumer.Message{ID: "b", Key: "k", Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
 		r.broker.parking <- parked
 		var failed atomic.Bool
-		r.before = func(context.Context, *consumer.Message) error {
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
 			if !failed.Swap(true) { // a first attempt never uses a carried completion
 				return warifu.Retryable(errors.New("busy"))
 			}
@@ -198,8 +202,8 @@ func TestCarriedCompletionDoesNotAnswerForOtherContent(t *testing.T) {
 }
 
 func TestCarriedCompletionOutlastsASecondRestart(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.stopInOutage(warifu.Completion{}, "a")
 		outage := r.server.Unavailable(1<<30, warifutest.CallComplete)
 		r.start()
@@ -210,6 +214,6 @@ func TestCarriedCompletionOutlastsASecondRestart(t *testing.T) {
 		r.start()
 		elapse(time.Minute)
 		r.wantEffects("a")
-		r.wantBroker(3, 2, 1)
+		r.wantDeliveredAckedReleased(3, 2, 1)
 	})
 }

@@ -14,11 +14,14 @@ import (
 
 const forever = 1000 * time.Hour
 
-func poisoned(n int) []consumer.Reason {
+// When many events fail in a row, the loop assumes that the handler's dependency is down. It then
+// pauses and probes, and does not count the failures against the messages.
+
+func handlerFailedReasons(n int) []consumer.Reason {
 	return slices.Repeat([]consumer.Reason{consumer.ReasonHandlerFailed}, n)
 }
 
-func TestHandlerOutageDiscardsNothing(t *testing.T) {
+func TestHandlerOutageDeadLettersNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		err                           error
 		outage                        time.Duration
@@ -33,18 +36,18 @@ func TestHandlerOutageDiscardsNothing(t *testing.T) {
 		"unavailable, serial":     {err: consumer.Unavailable(errHandler), outage: 5 * time.Minute, events: 9, concurrency: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.MaxAttempts, r.cfg.Concurrency = c.attempts, c.concurrency
-				r.failing("", c.outage, c.err)
-				r.send(numbered("e", c.events)...)
+				r.failHandlerFor("", c.outage, c.err)
+				r.send(numberedIDs("e", c.events)...)
 				r.start()
 				elapse(c.outage + 61*time.Second)
-				r.wantEffects(numbered("e", c.events)...)
-				r.wantDead()
+				r.wantEffects(numberedIDs("e", c.events)...)
+				r.wantAllAckedWithDeadLetters()
 				if got := r.consumer.Stats().Failures; got > 40+int64(c.outage.Seconds()*2.1) {
-					r.Errorf("%d handler calls during the outage", got)
+					r.Errorf("%d handler calls during the outage, want at most 40 plus about 2 per second", got)
 				}
-				if c.events >= 30 && r.logged("paused until") != 1 {
+				if c.events >= 30 && r.countLogLines("paused until") != 1 {
 					r.Error("want one warning about the pause")
 				}
 			})
@@ -52,41 +55,45 @@ func TestHandlerOutageDiscardsNothing(t *testing.T) {
 	}
 }
 
+// The slow handlers started before the outage, so their successes must not end it. The three
+// failing messages stay held.
 func TestLateSuccessesDoNotHideAnOutage(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		var slow atomic.Int64
-		r.before = func(_ context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 			if strings.HasPrefix(m.ID, "slow") {
 				time.Sleep(time.Duration(slow.Add(1)) * 10 * time.Second)
 				return nil
 			}
 			return warifu.Retryable(errHandler)
 		}
-		r.send(numbered("slow", 12)...)
+		r.send(numberedIDs("slow", 12)...)
 		r.send("a", "b", "c")
 		r.start()
 		elapse(3 * time.Minute)
-		r.wantBroker(15, 12, 0)
+		r.wantDeliveredAckedReleased(15, 12, 0)
 	})
 }
 
-func TestOutageAtTheEndOfABurst(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(_ context.Context, m *consumer.Message) error {
+// One quick success among the first runs must not make the 15 failures count.
+func TestOutageAtTheEndOfABurstDeadLettersNothing(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 			if m.ID == "quick" {
 				return nil
 			}
 			time.Sleep(time.Second)
 			return warifu.Retryable(errHandler)
 		}
-		r.send(append(numbered("e", 15), "quick")...)
+		r.send(append(numberedIDs("e", 15), "quick")...)
 		r.start()
 		elapse(time.Minute)
-		r.wantBroker(16, 1, 0)
+		r.wantDeliveredAckedReleased(16, 1, 0)
 	})
 }
 
-func TestRunOfPoisonIsDeadLettered(t *testing.T) {
+// Consecutive poison messages look like an outage, but must still be dead-lettered in time.
+func TestConsecutivePoisonMessagesAreDeadLettered(t *testing.T) {
 	for name, c := range map[string]struct {
 		poison, healthy, concurrency int
 		maxPause, within             time.Duration
@@ -98,26 +105,26 @@ func TestRunOfPoisonIsDeadLettered(t *testing.T) {
 		"no pause":              {poison: 50, maxPause: -1, within: 16 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.Concurrency, r.cfg.MaxPause, r.cfg.MaxAttempts = c.concurrency, c.maxPause, 5
-				r.failing("poison", forever, warifu.Retryable(errHandler))
-				r.send(append(numbered("poison", c.poison), numbered("e", c.healthy)...)...)
+				r.failHandlerFor("poison", forever, warifu.Retryable(errHandler))
+				r.send(append(numberedIDs("poison", c.poison), numberedIDs("e", c.healthy)...)...)
 				r.start()
 				elapse(c.within)
-				r.wantEffects(numbered("e", c.healthy)...)
-				r.wantDead(poisoned(c.poison)...)
+				r.wantEffects(numberedIDs("e", c.healthy)...)
+				r.wantAllAckedWithDeadLetters(handlerFailedReasons(c.poison)...)
 			})
 		})
 	}
 }
 
 func TestDuplicatesOfOnePoisonMessageAreNoOutage(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 5
-		r.failing("", forever, warifu.Retryable(errHandler))
+		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.send("a", "a", "a", "a")
 		r.start()
 		elapse(20 * time.Second)
-		r.wantDead(poisoned(4)...)
+		r.wantAllAckedWithDeadLetters(handlerFailedReasons(4)...)
 	})
 }

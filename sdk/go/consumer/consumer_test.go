@@ -22,7 +22,7 @@ import (
 var errHandler = errors.New("handler\nfailed")
 
 // claimElsewhere takes the event's lease as another worker would.
-func (r *rig) claimElsewhere(id string) {
+func (r *loopTest) claimElsewhere(id string) {
 	r.Helper()
 	e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}}
 	if c, err := r.client.Claim(r.Context(), e); err != nil || c.Decision != warifu.Granted {
@@ -31,12 +31,12 @@ func (r *rig) claimElsewhere(id string) {
 }
 
 func TestDuplicatesRunOnce(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.send("a", "a", "b", "a")
 		r.start()
 		elapse(time.Second)
 		r.wantEffects("a", "b")
-		r.wantBroker(4, 4, 0)
+		r.wantDeliveredAckedReleased(4, 4, 0)
 		if got, want := r.consumer.Stats(), (consumer.Stats{Received: 4, Applied: 2, Duplicates: 2}); got != want {
 			r.Errorf("stats = %+v, want %+v", got, want)
 		}
@@ -44,7 +44,7 @@ func TestDuplicatesRunOnce(t *testing.T) {
 }
 
 func TestOutageStopsFetchingAndSpendsNoDeliveries(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 1
 		r.start()
 		elapse(time.Second)
@@ -53,20 +53,20 @@ func TestOutageStopsFetchingAndSpendsNoDeliveries(t *testing.T) {
 			r.send(id)
 			elapse(20 * time.Second)
 		}
-		r.wantBroker(2, 0, 0) // the second fetch was already open
+		r.wantDeliveredAckedReleased(2, 0, 0) // the second fetch was already open
 		if got := r.consumer.Stats().Paused; got != 2 {
-			r.Errorf("paused = %d", got)
+			r.Errorf("paused = %d, want 2", got)
 		}
 		outage.End()
 		elapse(time.Minute)
 		r.wantEffects("a", "b", "c", "d", "e")
-		r.wantBroker(5, 5, 0)
+		r.wantDeliveredAckedReleased(5, 5, 0)
 	})
 }
 
 func TestFetchingResumesWhileALongHandlerRuns(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Minute); return nil }
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Minute); return nil }
 		r.start()
 		elapse(time.Second)
 		outage := r.server.StoreOutage()
@@ -75,43 +75,43 @@ func TestFetchingResumesWhileALongHandlerRuns(t *testing.T) {
 		outage.End()
 		r.send("b", "c")
 		elapse(time.Minute)
-		r.wantBroker(3, 0, 0)
+		r.wantDeliveredAckedReleased(3, 0, 0)
 	})
 }
 
 func TestStartDuringOutageFetchesNothing(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		outage := r.server.Unavailable(1<<30, warifutest.CallPolicy, warifutest.CallClaim)
 		r.send("a")
 		r.start()
 		elapse(time.Minute)
-		r.wantBroker(0, 0, 0)
+		r.wantDeliveredAckedReleased(0, 0, 0)
 		outage.End()
 		elapse(2 * time.Minute)
-		r.wantBroker(1, 1, 0)
+		r.wantDeliveredAckedReleased(1, 1, 0)
 	})
 }
 
 func TestOutageAfterTheEffectDoesNotRepeatIt(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		outages := make(chan *warifutest.Fault, 2)
-		r.before = func(context.Context, *consumer.Message) error { outages <- r.server.StoreOutage(); return nil }
+		r.beforeEffect = func(context.Context, *consumer.Message) error { outages <- r.server.StoreOutage(); return nil }
 		r.send("a")
 		r.start()
 		elapse(2 * time.Minute)
-		r.wantBroker(1, 0, 0)
+		r.wantDeliveredAckedReleased(1, 0, 0)
 		(<-outages).End()
 		elapse(time.Minute)
 		r.wantEffects("a")
-		r.wantBroker(1, 1, 0)
+		r.wantDeliveredAckedReleased(1, 1, 0)
 	})
 }
 
 func TestLostLeaseIsNoHandlerFailure(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 1
 		var interrupted atomic.Bool
-		r.before = func(ctx context.Context, _ *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 			if interrupted.Swap(true) {
 				return nil
 			}
@@ -123,12 +123,12 @@ func TestLostLeaseIsNoHandlerFailure(t *testing.T) {
 		r.start()
 		elapse(2 * time.Minute)
 		r.wantEffects("a")
-		r.wantBroker(1, 1, 0)
+		r.wantDeliveredAckedReleased(1, 1, 0)
 	})
 }
 
 func TestInProgressWaitsInPlaceAndKeepsOrder(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.claimElsewhere("a1")
 		r.sendKeyed("a", "a1", "a2", "a3")
 		r.sendKeyed("b", "b1")
@@ -136,25 +136,25 @@ func TestInProgressWaitsInPlaceAndKeepsOrder(t *testing.T) {
 		elapse(20 * time.Second)
 		r.wantEffects("b1")
 		elapse(20 * time.Second)
-		if got := r.ordered(); !slices.Equal(got, []string{"b1", "a1", "a2", "a3"}) {
-			r.Errorf("order = %v", got)
+		if got := r.effectsInOrder(); !slices.Equal(got, []string{"b1", "a1", "a2", "a3"}) {
+			r.Errorf("order = %v, want b1, then a1 to a3 in order", got)
 		}
-		r.wantBroker(4, 4, 0)
+		r.wantDeliveredAckedReleased(4, 4, 0)
 	})
 }
 
 func TestConcurrencyIsBounded(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.Concurrency = 3
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(10 * time.Second); return nil }
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(10 * time.Second); return nil }
 		r.send("a", "b", "c", "d", "e")
 		r.broker.parking <- consumer.Message{ID: "parked"}
 		r.start()
 		elapse(time.Second)
-		r.wantBroker(4, 0, 0)
+		r.wantDeliveredAckedReleased(4, 0, 0)
 		elapse(10 * time.Second)
-		if got := r.ordered(); len(got) != 3 {
-			r.Errorf("effects of the first round = %v", got)
+		if got := r.effectsInOrder(); len(got) != 3 {
+			r.Errorf("effects of the first round = %v, want 3", got)
 		}
 	})
 }
@@ -171,21 +171,21 @@ func TestHandlerFailuresEndInADeadLetter(t *testing.T) {
 		"another event's decision": {func() error { return fmt.Errorf("%w: %w", errHandler, warifu.ErrInDoubt) }, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				var runs atomic.Int32
 				r.cfg.MaxAttempts = 3
-				r.before = func(context.Context, *consumer.Message) error { runs.Add(1); return c.fail() }
+				r.beforeEffect = func(context.Context, *consumer.Message) error { runs.Add(1); return c.fail() }
 				r.send("a")
 				r.start()
 				elapse(400 * time.Millisecond)
 				if got := runs.Load(); got != 1 {
-					r.Errorf("%d runs before the first backoff ended", got)
+					r.Errorf("%d runs before the first backoff ended, want 1", got)
 				}
 				elapse(2 * time.Minute)
-				r.wantBroker(1, 1, 0, consumer.ReasonHandlerFailed)
+				r.wantDeliveredAckedReleased(1, 1, 0, consumer.ReasonHandlerFailed)
 				text := r.broker.state().dead[0].Header(consumer.HeaderError)
 				if runs.Load() != c.runs || !strings.Contains(text, "handler failed") || len(text) > 1024 {
-					r.Errorf("%d runs, want %d; error header %q", runs.Load(), c.runs, text)
+					r.Errorf("%d runs, want %d; error header %q, want the error on one line within 1024 bytes", runs.Load(), c.runs, text)
 				}
 			})
 		})
@@ -193,22 +193,22 @@ func TestHandlerFailuresEndInADeadLetter(t *testing.T) {
 }
 
 func TestRejectionIsAcknowledged(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(context.Context, *consumer.Message) error { return warifu.Reject(warifu.Completion{}) }
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { return warifu.Reject(warifu.Completion{}) }
 		r.send("a", "a")
 		r.start()
 		elapse(time.Second)
-		r.wantBroker(2, 2, 0)
+		r.wantDeliveredAckedReleased(2, 2, 0)
 	})
 }
 
-func TestInDoubtIsParkedAndResumes(t *testing.T) {
-	run(t, func(r *rig) {
+func TestEventInDoubtIsParkedUntilItIsResolved(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.Concurrency = 1
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.before = func(_ context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 			if m.Topic != "orders" {
-				r.Errorf("topic = %q", m.Topic)
+				r.Errorf("topic = %q, want the original topic on a parked copy too", m.Topic)
 			}
 			return nil
 		}
@@ -220,19 +220,19 @@ func TestInDoubtIsParkedAndResumes(t *testing.T) {
 		elapse(150 * time.Second)
 		r.wantEffects("other")
 		if s := r.broker.state(); s.delivered > 3+2*3 || r.consumer.Stats().Parked != 2 {
-			r.Errorf("%d deliveries in three parking rounds; %+v", s.delivered, r.consumer.Stats())
+			r.Errorf("%d deliveries in three parking rounds with stats %+v, want at most 9 and 2 parked", s.delivered, r.consumer.Stats())
 		}
 		r.server.ResolveDone("orders", "done", warifu.Completion{})
 		r.server.ResolveRetry("orders", "retry")
 		elapse(time.Minute)
 		r.wantEffects("other", "retry")
 		n := r.broker.state().delivered
-		r.wantBroker(n, n, 0)
+		r.wantDeliveredAckedReleased(n, n, 0)
 	})
 }
 
 func TestBadMessagesAreDeadLettered(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.Time = func(m *consumer.Message) (time.Time, error) {
 			if m.ID == "bad time" {
 				return time.Time{}, errHandler
@@ -245,47 +245,49 @@ func TestBadMessagesAreDeadLettered(t *testing.T) {
 		r.broker.source <- consumer.Message{ID: "a", Body: []byte("different")}
 		elapse(time.Second)
 		r.wantEffects("a")
-		r.wantBroker(8, 8, 0, "INVALID", "INVALID", "MISMATCH", "NO_ID", "NO_ID", "NO_ID", "TOO_OLD")
+		r.wantDeliveredAckedReleased(8, 8, 0, "INVALID", "INVALID", "MISMATCH", "NO_ID", "NO_ID", "NO_ID", "TOO_OLD")
 	})
 }
 
 func TestOriginalStaysUntilTheCopyIsConfirmed(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.forwardErr = errHandler
 		r.send("")
 		r.start()
 		elapse(time.Minute)
-		r.wantBroker(1, 0, 0)
+		r.wantDeliveredAckedReleased(1, 0, 0)
 		r.broker.update(func(s *brokerState) { s.forwardErr = nil })
 		elapse(time.Minute)
-		r.wantBroker(1, 1, 0, consumer.ReasonNoID)
+		r.wantDeliveredAckedReleased(1, 1, 0, consumer.ReasonNoID)
 	})
 }
 
-func TestMissingIDs(t *testing.T) {
+// Many messages in a row without an ID suggest a wrong ID function. The loop then stops with a
+// configuration error, rather than dead-letter them all.
+func TestManyMissingIDsInARowStopTheLoop(t *testing.T) {
 	t.Run("all at start", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			r.send(make([]string, 50)...)
 			r.start()
 			elapse(time.Minute)
 			r.wantConfigError()
 			n := r.broker.state().delivered
-			r.wantBroker(n, 0, n)
+			r.wantDeliveredAckedReleased(n, 0, n)
 		})
 	})
 	t.Run("all from some point", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			r.cfg.Concurrency = 1
 			r.send("a")
 			r.send(make([]string, 500)...)
 			r.start()
 			elapse(time.Minute)
 			r.wantConfigError()
-			r.wantBroker(101, 100, 1, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 99)...)
+			r.wantDeliveredAckedReleased(101, 100, 1, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 99)...)
 		})
 	})
 	t.Run("tombstones do not count", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			r.cfg.Concurrency = 1
 			for range 150 {
 				r.broker.source <- consumer.Message{Topic: "orders", Tombstone: true}
@@ -294,47 +296,49 @@ func TestMissingIDs(t *testing.T) {
 			r.start()
 			elapse(time.Minute)
 			r.wantEffects("a")
-			r.wantBroker(152, 152, 0, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 151)...)
+			r.wantDeliveredAckedReleased(152, 152, 0, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 151)...)
 		})
 	})
 	t.Run("no limit", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			r.cfg.MaxMissingIDs = -1
 			r.send(make([]string, 200)...)
 			r.start()
 			elapse(time.Second)
-			r.wantBroker(200, 200, 0, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 200)...)
+			r.wantDeliveredAckedReleased(200, 200, 0, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 200)...)
 		})
 	})
 }
 
 func TestConfigurationErrorsLoseNothing(t *testing.T) {
-	for name, misconfigure := range map[string]func(*rig){
-		"event time required": func(r *rig) { r.server.Consumer("orders", warifutest.Policy{EventTimeRequired: true}) },
-		"invalid lease":       func(r *rig) { r.cfg.Handler = consumer.Service(r.client, r.handle, warifu.WithLease(time.Millisecond)) },
-		"invalid pointer":     func(r *rig) { r.cfg.ID = consumer.JSONField("id") },
-		"wrong API key": func(r *rig) {
+	for name, misconfigure := range map[string]func(*loopTest){
+		"event time required": func(r *loopTest) { r.server.Consumer("orders", warifutest.Policy{EventTimeRequired: true}) },
+		"invalid lease": func(r *loopTest) {
+			r.cfg.Handler = consumer.Service(r.client, r.handle, warifu.WithLease(time.Millisecond))
+		},
+		"invalid pointer": func(r *loopTest) { r.cfg.ID = consumer.JSONField("id") },
+		"wrong API key": func(r *loopTest) {
 			r.cfg.Handler = consumer.Service(r.server.Client(warifu.WithAPIKey("wrong")), r.handle)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				misconfigure(r)
 				r.send("a")
 				r.start()
 				elapse(time.Second)
 				r.wantConfigError()
 				n := r.broker.state().delivered
-				r.wantBroker(n, 0, n)
+				r.wantDeliveredAckedReleased(n, 0, n)
 			})
 		})
 	}
 }
 
-func TestShutdownDrains(t *testing.T) {
-	run(t, func(r *rig) {
+func TestShutdownFinishesRunningHandlersAndReleasesTheRest(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 1
-		r.before = func(ctx context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, m *consumer.Message) error {
 			if m.ID == "stuck" {
 				<-ctx.Done()
 			}
@@ -350,26 +354,26 @@ func TestShutdownDrains(t *testing.T) {
 			r.Fatal(err)
 		}
 		r.wantEffects("running")
-		r.wantBroker(4, 1, 3)
+		r.wantDeliveredAckedReleased(4, 1, 3)
 	})
 }
 
-func TestSettlementWaitsForARunningKeepAlive(t *testing.T) {
-	run(t, func(r *rig) {
+func TestAcknowledgementWaitsForARunningKeepAlive(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.keepAliveTime = time.Second // the first runs from 1 s to 2 s
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(1200 * time.Millisecond); return nil }
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(1200 * time.Millisecond); return nil }
 		r.send("a")
 		r.start()
 		elapse(1800 * time.Millisecond)
 		r.wantEffects("a")
-		r.wantBroker(1, 0, 0)
+		r.wantDeliveredAckedReleased(1, 0, 0)
 		elapse(time.Second)
-		r.wantBroker(1, 1, 0)
+		r.wantDeliveredAckedReleased(1, 1, 0)
 	})
 }
 
 func TestWrongClockDelaysAParkedMessageByOneRoundAtMost(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		tomorrow := strconv.FormatInt(time.Now().Add(24*time.Hour).UnixMilli(), 10)
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderRetryAt: tomorrow}}
 		r.start()
@@ -381,21 +385,21 @@ func TestWrongClockDelaysAParkedMessageByOneRoundAtMost(t *testing.T) {
 }
 
 func TestRevocationStopsQueuedWork(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.revoked = make(chan struct{})
-		r.before = func(ctx context.Context, _ *consumer.Message) error { time.Sleep(10 * time.Second); return ctx.Err() }
+		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error { time.Sleep(10 * time.Second); return ctx.Err() }
 		r.sendKeyed("k", "running", "queued")
 		r.start()
 		elapse(time.Second)
 		close(r.broker.revoked)
 		elapse(time.Minute)
 		r.wantEffects("running")
-		r.wantBroker(2, 0, 0)
+		r.wantDeliveredAckedReleased(2, 0, 0)
 	})
 }
 
 func TestReconnectKeepsHeldMessages(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.claimElsewhere("a")
 		r.send("a")
 		r.start()
@@ -405,19 +409,19 @@ func TestReconnectKeepsHeldMessages(t *testing.T) {
 			r.send(strconv.Itoa(i))
 		}
 		elapse(time.Minute)
-		r.wantBroker(5, 5, 0)
+		r.wantDeliveredAckedReleased(5, 5, 0)
 		if got := r.consumer.Stats().Reconnects; got != 4 {
-			r.Errorf("reconnects = %d", got)
+			r.Errorf("reconnects = %d, want 4", got)
 		}
 	})
 }
 
 func TestHandlerContinuesTheTrace(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"
-		r.before = func(ctx context.Context, _ *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 			if got := trace.SpanContextFromContext(ctx).TraceID().String(); got != traceID {
-				r.Errorf("trace ID = %s", got)
+				r.Errorf("trace ID = %s, want %s", got, traceID)
 			}
 			return nil
 		}
@@ -429,7 +433,7 @@ func TestHandlerContinuesTheTrace(t *testing.T) {
 }
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		for name, change := range map[string]func(*consumer.Config){
 			"name":        func(c *consumer.Config) { c.Name = "a b" },
 			"broker":      func(c *consumer.Config) { c.Broker = nil },
@@ -441,13 +445,13 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 			cfg := r.cfg
 			change(&cfg)
 			if _, err := consumer.New(cfg); !errors.Is(err, consumer.ErrConfig) {
-				r.Errorf("%s: %v", name, err)
+				r.Errorf("invalid %s: New = %v, want ErrConfig", name, err)
 			}
 		}
 	})
 }
 
-func TestJSONField(t *testing.T) {
+func TestJSONFieldAcceptsOnlyUnambiguousStringsAndIntegers(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]string{
 		`{"o":{"id":"a"}}`:                  "a",
@@ -461,7 +465,7 @@ func TestJSONField(t *testing.T) {
 	} {
 		got, err := consumer.JSONField("/o/id")(&consumer.Message{Body: []byte(body)})
 		if got != want || (err == nil) != (want != "") {
-			t.Errorf("%s: %q, %v", body, got, err)
+			t.Errorf("%s: ID %q, %v; want %q (an error if empty)", body, got, err, want)
 		}
 	}
 }

@@ -14,17 +14,23 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
 )
 
-var markerOfA = fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
+// After three crashes, the loop parks a message, and gives it a last try after the retry period.
+// A crash in the last try dead-letters it. These tests cover a message that is too large to park.
 
-// sendUnparkable sends a message whose copy has room for a reason, but not for a schedule. It returns after
-// each release.
-func (r *rig) sendUnparkable() {
-	r.cfg.RetryPeriod, r.broker.headerRoom, r.broker.limit = 10*time.Minute, 25, 100
+// crashMarkerOfA is an event that the loop claims while event "a" runs alone. If its lease expires,
+// "a" has crashed the worker. Crash records, such as "/tried" for the last try, extend this ID.
+var crashMarkerOfA = fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
+
+// sendUnparkable sends a message whose copy can hold a reason, but not a schedule. The broker
+// redelivers it after each release.
+func (r *loopTest) sendUnparkable() {
+	r.cfg.RetryPeriod, r.broker.headerBytesMax, r.broker.deliveryLimit = 10*time.Minute, 25, 100
 	r.broker.settings.Topic = "orders"
 	r.broker.source <- consumer.Message{Topic: "orders", ID: "a", Raw: 1} // a redelivery
 }
 
-func (r *rig) runFor(d time.Duration) {
+// runFor starts a worker, and stops it after d.
+func (r *loopTest) runFor(d time.Duration) {
 	r.Helper()
 	r.start()
 	if elapse(d); r.stop() != nil {
@@ -32,19 +38,20 @@ func (r *rig) runFor(d time.Duration) {
 	}
 }
 
-// runWithEachHandler gives test a function that leaves event "a" as after so many crashes.
-func runWithEachHandler(t *testing.T, test func(r *rig, crash func(times int))) {
+// runWithEachHandler runs test with a service handler and with an inbox. Its crash function leaves
+// event "a" in the state that follows that many crashes.
+func runWithEachHandler(t *testing.T, test func(r *loopTest, crash func(times int))) {
 	t.Helper()
 	t.Run("service", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			test(r, func(times int) {
-				r.crash(times-1, "a")
-				r.crash(1, "a", markerOfA)
+				r.simulateCrashes(times-1, "a")
+				r.simulateCrashes(1, "a", crashMarkerOfA)
 			})
 		})
 	})
 	t.Run("inbox", func(t *testing.T) {
-		run(t, func(r *rig) {
+		runLoopTest(t, func(r *loopTest) {
 			in, db := memoryInbox(r.T)
 			r.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 				return r.handle(ctx, m, warifu.Grant{})
@@ -58,8 +65,8 @@ func runWithEachHandler(t *testing.T, test func(r *rig, crash func(times int))) 
 	})
 }
 
-func TestSuspectThatIsTooLargeToParkWaitsInPlace(t *testing.T) {
-	runWithEachHandler(t, func(r *rig, crash func(int)) {
+func TestUnparkableCrashingMessageWaitsInPlaceForItsLastTry(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest, crash func(int)) {
 		crash(3)
 		r.sendUnparkable()
 		r.send("b")
@@ -69,12 +76,12 @@ func TestSuspectThatIsTooLargeToParkWaitsInPlace(t *testing.T) {
 		r.wantEffects("b")
 		elapse(2 * time.Minute)
 		r.wantEffects("a", "b")
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestRestartsNeitherShortenNorProlongTheWaitOfASuspect(t *testing.T) {
-	runWithEachHandler(t, func(r *rig, crash func(int)) {
+func TestRestartsDoNotMoveTheTimeOfTheLastTry(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest, crash func(int)) {
 		crash(3)
 		r.sendUnparkable()
 		for range 3 {
@@ -83,21 +90,21 @@ func TestRestartsNeitherShortenNorProlongTheWaitOfASuspect(t *testing.T) {
 		r.wantEffects()
 		r.runFor(2 * time.Minute)
 		r.wantEffects("a")
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 	})
 }
 
 func TestCrashAfterTheWaitInPlaceEndsInADeadLetter(t *testing.T) {
-	runWithEachHandler(t, func(r *rig, crash func(int)) {
+	runWithEachHandler(t, func(r *loopTest, crash func(int)) {
 		crash(3)
 		r.sendUnparkable()
 		r.runFor(time.Minute)
 		elapse(10 * time.Minute)
-		r.record(markerOfA + "/tried")
+		r.recordCompleted(crashMarkerOfA + "/tried")
 		crash(1)
 		r.runFor(time.Minute)
 		r.wantEffects()
-		r.wantDeadLetters(1)
+		r.wantDeadLetterCount(1)
 
 		r.sendUnparkable() // an operator has fixed the handler, and moves the dead letter back
 		r.runFor(time.Minute)
@@ -106,36 +113,37 @@ func TestCrashAfterTheWaitInPlaceEndsInADeadLetter(t *testing.T) {
 }
 
 func TestLastTryIsRecordedBeforeItStarts(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		var tried, marker warifu.State
-		r.before = func(context.Context, *consumer.Message) error {
-			tried, marker = r.server.Lookup("orders", markerOfA+"/tried").State, r.server.Lookup("orders", markerOfA).State
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			tried, marker = r.server.Lookup("orders", crashMarkerOfA+"/tried").State, r.server.Lookup("orders", crashMarkerOfA).State
 			return nil
 		}
-		r.crash(3, "a")
+		r.simulateCrashes(3, "a")
 		r.sendUnparkable()
 		r.runFor(time.Minute)
-		r.crash(1, markerOfA) // as if its release was lost, which is no further crash
+		r.simulateCrashes(1, crashMarkerOfA) // as if its release was lost, which is no further crash
 		r.runFor(10 * time.Minute)
 		r.wantEffects("a")
 		if tried != warifu.StateCompleted || marker != warifu.StateInProgress {
-			r.Errorf("during the run, the verdict was %v and the marker %v", tried, marker)
+			r.Errorf("during the run, the crash record was %v and the marker %v; want completed and in progress", tried, marker)
 		}
 	})
 }
 
-func TestSuspectThatIsTooLargeToParkIsDeadLetteredWithoutAPeriod(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(3, "a")
+func TestUnparkableCrashingMessageIsDeadLetteredWithoutARetryPeriod(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(3, "a")
 		r.sendUnparkable()
-		r.cfg.RetryPeriod, r.cfg.MaxAttempts, r.broker.headerRoom = 0, 5, 1
+		r.cfg.RetryPeriod, r.cfg.MaxAttempts, r.broker.headerBytesMax = 0, 5, 1
 		r.runFor(time.Minute)
 		r.wantEffects()
-		r.wantDeadLetters(1)
+		r.wantDeadLetterCount(1)
 	})
 }
 
-func (r *rig) record(id string) {
+// recordCompleted completes the event directly, as an operator or another worker would.
+func (r *loopTest) recordCompleted(id string) {
 	r.Helper()
 	e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}}
 	if _, err := r.client.Record(r.Context(), e, warifu.Completion{}); err != nil {
@@ -144,10 +152,10 @@ func (r *rig) record(id string) {
 }
 
 // Another worker took the parked copy, and its last try failed without a crash.
-func TestWorkerDoesNotParkASuspectAgainFromMemory(t *testing.T) {
-	run(t, func(r *rig) {
+func TestWorkerDoesNotParkACrashedEventAgainFromMemory(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 10 * time.Minute
-		r.crash(3, "a")
+		r.simulateCrashes(3, "a")
 		r.send("a")
 		r.broker.parksElsewhere = true
 		r.start()

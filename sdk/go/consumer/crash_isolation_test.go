@@ -14,8 +14,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// crash leaves the events as a worker does that dies while it handles them.
-func (r *rig) crash(times int, ids ...string) {
+// An expired lease may mean that the event crashed its worker, so the event next runs alone. While
+// it does, the loop claims a crash marker, whose own expiry identifies the event as the cause.
+// After three crashes, the loop parks the message, and gives it a last try after the retry period.
+// A crash in the last try dead-letters it. Crash records ("/parked", "/tried") store each stage.
+
+// simulateCrashes leaves the events as a worker does that dies while it handles them.
+func (r *loopTest) simulateCrashes(times int, ids ...string) {
 	r.Helper()
 	for n := range times {
 		for _, id := range ids {
@@ -28,39 +33,39 @@ func (r *rig) crash(times int, ids ...string) {
 	}
 }
 
-// crashInLastTry leaves event "a" as after a crash that followed its wait as a suspect.
-func (r *rig) crashInLastTry() {
-	r.record(markerOfA + "/tried")
-	r.crash(4, "a")
+// crashInLastTry leaves event "a" in the state that follows a crash in its last try.
+func (r *loopTest) crashInLastTry() {
+	r.recordCompleted(crashMarkerOfA + "/tried")
+	r.simulateCrashes(4, "a")
 }
 
 // delayClaims lets every waiting message send its claim before the first one is granted. With instant
 // claims, the scheduler decides which messages wait behind the first isolation.
-func (r *rig) delayClaims() {
+func (r *loopTest) delayClaims() {
 	r.server.Slow(0, time.Millisecond, warifutest.CallClaim)
 }
 
 func TestInterruptedEventsRunAlone(t *testing.T) {
 	for name, crashes := range map[string]int{"once": 1, "twice": 2, "parked": 4} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				var running atomic.Int32
 				r.cfg.RetryPeriod = time.Second
 				r.cfg.Handler = consumer.Service(r.client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 					before := running.Add(1)
 					time.Sleep(100 * time.Millisecond)
 					if after := running.Add(-1); m.ID[0] == 's' && (before != 1 || after != 0 || g.Takeover != warifu.LeaseLapsed) {
-						r.Errorf("%s ran among %d and %d handlers, with takeover %s", m.ID, before, after+1, g.Takeover)
+						r.Errorf("%s ran among %d and %d handlers, with takeover %s; want it alone after an expired lease", m.ID, before, after+1, g.Takeover)
 					}
 					return r.handle(ctx, m, g)
 				})
-				r.crash(crashes, numbered("s", 8)...)
-				r.send(append(numbered("s", 8), numbered("z", 50)...)...)
+				r.simulateCrashes(crashes, numberedIDs("s", 8)...)
+				r.send(append(numberedIDs("s", 8), numberedIDs("z", 50)...)...)
 				r.start()
 				elapse(15 * time.Second)
-				r.wantEffects(append(numbered("s", 8), numbered("z", 50)...)...)
+				r.wantEffects(append(numberedIDs("s", 8), numberedIDs("z", 50)...)...)
 				if got := r.consumer.Stats().Parked; (got == 8) != (crashes == 4) {
-					r.Errorf("parked = %d", got)
+					r.Errorf("parked = %d, want 8 only after four crashes", got)
 				}
 			})
 		})
@@ -68,67 +73,68 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 }
 
 func TestCrashAfterParkingEndsInADeadLetter(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay = true
 		r.crashInLastTry()
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 		r.start()
 		elapse(2 * time.Second)
 		r.wantEffects()
-		r.wantDead(consumer.ReasonCrashed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
 	})
 }
 
 func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
-	run(t, func(r *rig) {
-		r.broker.limit, r.cfg.MaxAttempts = 20, 5
-		r.failing("", 9*time.Minute, errHandler)
-		r.send(numbered("e", 6)...)
+	runLoopTest(t, func(r *loopTest) {
+		r.broker.deliveryLimit, r.cfg.MaxAttempts = 20, 5
+		r.failHandlerFor("", 9*time.Minute, errHandler)
+		r.send(numberedIDs("e", 6)...)
 		for range 4 {
 			r.start()
 			elapse(3 * time.Minute)
 			if err := r.stop(); err != nil || r.consumer.Stats().Parked > 0 {
-				r.Fatalf("%v; %+v", err, r.consumer.Stats())
+				r.Fatalf("stop = %v with stats %+v, want no error and nothing parked", err, r.consumer.Stats())
 			}
 		}
-		r.wantEffects(numbered("e", 6)...)
+		r.wantEffects(numberedIDs("e", 6)...)
 	})
 }
 
-func TestReplayPassesADeadLetterThatCrashedIt(t *testing.T) {
-	run(t, func(r *rig) {
+func TestReplaySkipsADeadLetterThatCrashedAnEarlierReplay(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{{ID: "a"}, {ID: "b"}}
-		r.crash(2, "a")
-		r.crash(1, "a", markerOfA+"/replay")
+		r.simulateCrashes(2, "a")
+		r.simulateCrashes(1, "a", crashMarkerOfA+"/replay")
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
-		r.wantDead(consumer.ReasonCrashed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
 	})
 }
 
 // A worker would dead-letter a message that is published again, without a run, if it saw a replay's crash.
 func TestReplayHasItsOwnMarker(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		var workers, replays warifu.State
-		r.before = func(context.Context, *consumer.Message) error {
-			workers, replays = r.server.Lookup("orders", markerOfA).State, r.server.Lookup("orders", markerOfA+"/replay").State
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			workers, replays = r.server.Lookup("orders", crashMarkerOfA).State, r.server.Lookup("orders", crashMarkerOfA+"/replay").State
 			return nil
 		}
-		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{suspectCopy("1f")}
+		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{parkedCrashCopy("1f")}
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
 		if workers != warifu.StateAbsent || replays != warifu.StateInProgress {
-			r.Errorf("the workers' marker is %v, and the replay's %v", workers, replays)
+			r.Errorf("the workers' marker is %v and the replay's %v, want absent and in progress", workers, replays)
 		}
 	})
 }
 
-func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
-	run(t, func(r *rig) {
+// Parking "a" must settle at the broker first, because "b" may crash the worker.
+func TestParkingSettlesBeforeTheNextIsolatedRun(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 5
-		r.crash(3, "a")
-		r.crash(2, "b")
+		r.simulateCrashes(3, "a")
+		r.simulateCrashes(2, "b")
 		r.delayClaims()
 		r.start()
 		elapse(time.Second)
@@ -140,25 +146,27 @@ func TestMoveSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 	})
 }
 
-func TestDuplicatesShareTheVerdict(t *testing.T) {
-	run(t, func(r *rig) {
+func TestCrashInTheLastTryAlsoDeadLettersDuplicates(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 30 * time.Second
-		r.record(markerOfA + "/tried1fx0")
-		r.crash(4, "a")
+		r.recordCompleted(crashMarkerOfA + "/tried1fx0")
+		r.simulateCrashes(4, "a")
 		r.start()
-		r.broker.parking <- suspectCopy("1f") // it caused the last crash
+		r.broker.parking <- parkedCrashCopy("1f") // it caused the last crash
 		elapse(5 * time.Second)
-		r.broker.parking <- suspectCopy("2e")
+		r.broker.parking <- parkedCrashCopy("2e")
 		elapse(time.Minute)
 		r.wantEffects()
-		r.wantDead(consumer.ReasonCrashed, consumer.ReasonCrashed)
-		if r.server.Lookup("orders", markerOfA+"/tried2ex0").State != warifu.StateAbsent {
+		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed, consumer.ReasonCrashed)
+		if r.server.Lookup("orders", crashMarkerOfA+"/tried2ex0").State != warifu.StateAbsent {
 			r.Error("the duplicate stopped other handlers for a last try")
 		}
 	})
 }
 
-func suspectCopy(root string) consumer.Message {
+// parkedCrashCopy returns a copy of event "a" that was parked after crashes. Copies with different
+// roots come from different deliveries.
+func parkedCrashCopy(root string) consumer.Message {
 	return consumer.Message{ID: "a", Headers: map[string]string{
 		consumer.HeaderReason: string(consumer.ReasonCrashed), consumer.HeaderIdentity: "id=a&copy=" + root + ".1&due=",
 	}}
@@ -166,29 +174,29 @@ func suspectCopy(root string) consumer.Message {
 
 // The worker that ran another copy's last try may have stopped in an outage, without releasing the marker.
 func TestDuplicateGetsItsOwnLastTry(t *testing.T) {
-	for name, send := range map[string]func(*rig){
-		"parked": func(r *rig) { r.broker.parking <- suspectCopy("2e") },
-		"new":    func(r *rig) { r.send("a") },
+	for name, send := range map[string]func(*loopTest){
+		"parked": func(r *loopTest) { r.broker.parking <- parkedCrashCopy("2e") },
+		"new":    func(r *loopTest) { r.send("a") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.RetryPeriod = 30 * time.Second
-				r.record(markerOfA + "/tried1fx0")
+				r.recordCompleted(crashMarkerOfA + "/tried1fx0")
 				r.crashInLastTry()
 				send(r)
 				r.start()
 				elapse(2 * time.Minute)
 				r.wantEffects("a")
-				r.wantDeadLetters(0)
+				r.wantDeadLetterCount(0)
 			})
 		})
 	}
 }
 
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
-	run(t, func(r *rig) {
-		r.hanging(false)
-		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
+	runLoopTest(t, func(r *loopTest) {
+		r.makeHandlerHang(false)
+		r.simulateCrashes(1, "a", "hung1", "hung2", "hung3", "hung4")
 		r.delayClaims()
 		r.send("hung", "hung1", "hung2", "hung3", "hung4", "a")
 		r.start()
@@ -199,10 +207,10 @@ func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 	})
 }
 
-func TestSuspectsThatArriveDuringAnIsolationWaitForItsEnd(t *testing.T) {
-	run(t, func(r *rig) {
-		r.hanging(false)
-		r.crash(1, "a", "hung1", "hung2", "hung3", "hung4")
+func TestInterruptedEventsWaitForTheCurrentIsolationToEnd(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.makeHandlerHang(false)
+		r.simulateCrashes(1, "a", "hung1", "hung2", "hung3", "hung4")
 		r.delayClaims()
 		r.start()
 		elapse(time.Second) // a new worker's first takeovers wait for the parked copies
@@ -218,24 +226,24 @@ func TestSuspectsThatArriveDuringAnIsolationWaitForItsEnd(t *testing.T) {
 
 // A record keeps the policy of its first claim, so an event and its marker can differ.
 func TestCrashLoopIsDetectedAfterASwitchToHold(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(2, "a")
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(2, "a")
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.crash(1, "a", fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a"))))
+		r.simulateCrashes(1, "a", fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a"))))
 		r.send("a")
 		r.start()
 		elapse(time.Minute)
 		r.wantEffects()
-		if r.logged("message parked", "reason=CRASHED") != 1 {
-			r.Errorf("log = %q", r.lines)
+		if r.countLogLines("message parked", "reason=CRASHED") != 1 {
+			r.Errorf("log = %q, want the message parked once as CRASHED", r.logLines)
 		}
 	})
 }
 
 func TestMarkerThatExpiredBeforeParkingIsNoFurtherCrash(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 2 * time.Minute
-		r.crash(3, "a")
+		r.simulateCrashes(3, "a")
 		r.send("a")
 		r.start()
 		elapse(10 * time.Second)
@@ -245,8 +253,8 @@ func TestMarkerThatExpiredBeforeParkingIsNoFurtherCrash(t *testing.T) {
 	})
 }
 
-func TestDuplicateOfAParkedSuspectGetsNoRunOnAnotherWorker(t *testing.T) {
-	run(t, func(r *rig) {
+func TestDuplicateOfACrashedLastTryDoesNotRunOnAnotherWorker(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.crashInLastTry()
 		for range 2 {
 			r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
@@ -256,13 +264,13 @@ func TestDuplicateOfAParkedSuspectGetsNoRunOnAnotherWorker(t *testing.T) {
 			}
 		}
 		r.wantEffects()
-		r.wantDeadLetters(2)
+		r.wantDeadLetterCount(2)
 	})
 }
 
-func TestDuplicateOfAWaitingSuspectWaitsToo(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(3, "a")
+func TestDuplicateOfAnEventAwaitingItsLastTryWaitsToo(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(3, "a")
 		r.send("a")
 		for range 2 {
 			r.start()
@@ -272,17 +280,17 @@ func TestDuplicateOfAWaitingSuspectWaitsToo(t *testing.T) {
 			r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonDeliveryLimit)}}
 		}
 		r.wantEffects()
-		if n := r.logged("reason=CRASHED"); n != 1 || r.broker.state().acked != 2 {
-			r.Errorf("%+v, log = %q", r.broker.state(), r.lines)
+		if n := r.countLogLines("reason=CRASHED"); n != 1 || r.broker.state().acked != 2 {
+			r.Errorf("broker %+v, log %q; want one CRASHED line and 2 acknowledgements", r.broker.state(), r.logLines)
 		}
 	})
 }
 
-func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
+func TestCrashRecordStopsBlockingAfterTheRetryPeriod(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Clock.Advance(24 * time.Hour) // the store's clock must not matter
 		r.cfg.RetryPeriod = 2 * time.Minute
-		r.crash(3, "a")
+		r.simulateCrashes(3, "a")
 		r.send("a")
 		r.start()
 		if elapse(10 * time.Second); r.stop() != nil {
@@ -296,14 +304,14 @@ func TestVerdictOnASuspectEndsWithThePeriod(t *testing.T) {
 	})
 }
 
-func TestBookkeepingIsExemptFromHold(t *testing.T) {
-	run(t, func(r *rig) {
+func TestCrashMarkersNeverGoIntoDoubtUnderHold(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.crash(1, "a", markerOfA, markerOfA+"/parked")
-		for id, want := range map[string]warifu.Decision{"a": warifu.InDoubt, markerOfA: warifu.Granted, markerOfA + "/parked": warifu.Granted} {
+		r.simulateCrashes(1, "a", crashMarkerOfA, crashMarkerOfA+"/parked")
+		for id, want := range map[string]warifu.Decision{"a": warifu.InDoubt, crashMarkerOfA: warifu.Granted, crashMarkerOfA + "/parked": warifu.Granted} {
 			c, err := r.client.Claim(r.Context(), warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}})
 			if err != nil || c.Decision != want {
-				r.Errorf("%s: %v, %v", id, c.Decision, err)
+				r.Errorf("%s: Claim = %v, %v; want %v", id, c.Decision, err, want)
 			}
 		}
 	})
@@ -317,7 +325,7 @@ func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
 
 func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 	t.Helper()
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Clock.Advance(clockLag)
 		sent := time.Now().Add(clockLag)
 		marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
@@ -329,7 +337,7 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		}
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour, EventTimeRequired: timeRequired})
 		var marked atomic.Bool
-		r.before = func(context.Context, *consumer.Message) error {
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
 			marked.Store(r.server.Lookup("orders", marker).State == warifu.StateInProgress)
 			return warifu.Retryable(errHandler)
 		}
@@ -342,7 +350,7 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		for _, id := range []string{"a", marker} {
 			e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}, Time: time.Now()}
 			if c, err := r.client.Claim(r.Context(), e); err != nil || c.Decision != warifu.Granted {
-				r.Fatal(c.Decision, err)
+				r.Fatalf("Claim = %v, %v; want Granted", c.Decision, err)
 			}
 		}
 		elapse(31 * time.Second)
@@ -350,43 +358,43 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		r.start()
 		elapse(10 * time.Second)
 		if got := r.server.Lookup("orders", marker+"/parked").State; got != warifu.StateCompleted {
-			r.Errorf("the verdict is %v", got)
+			r.Errorf("the crash record is %v, want it completed", got)
 		}
 	})
 }
 
-func TestDeployDuringAnOutageDoesNotConvictASuspect(t *testing.T) {
+func TestDeployDuringAnOutageIsNotACrashOfTheLastTry(t *testing.T) {
 	for name, c := range map[string]struct {
 		leaseLost bool
 		period    time.Duration
 	}{"finished": {false, time.Minute}, "cancelled": {true, time.Minute}, "cancelled, without a period": {true, 0}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.connect(closeMayFail{r.T})
+			runLoopTest(t, func(r *loopTest) {
+				r.useNewServer(closeMayFail{r.T})
 				outages := make(chan *warifutest.Fault, 1)
-				r.broker.limit, r.cfg.RetryPeriod, r.cfg.MaxAttempts = 100, c.period, 5
+				r.broker.deliveryLimit, r.cfg.RetryPeriod, r.cfg.MaxAttempts = 100, c.period, 5
 				first := r.server.Client()
 				r.cfg.Handler = consumer.Service(first, r.handle)
-				r.before = func(ctx context.Context, _ *consumer.Message) error {
+				r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 					if outages <- r.server.StoreOutage(); c.leaseLost {
 						<-ctx.Done()
 					}
 					return ctx.Err()
 				}
-				r.crash(3, "a")
+				r.simulateCrashes(3, "a")
 				r.send("a")
 				r.start()
 				outage := <-outages
 				if elapse(time.Minute); r.stop() != nil {
 					r.Fatal(r.stop())
 				}
-				_ = first.Close() // it reports what the outage kept it from sending
+				_ = first.Close() // fails, because the outage left calls unsent
 				outage.End()
-				r.before, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
+				r.beforeEffect, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
 				r.start()
 				elapse(5 * time.Minute)
 				if s := r.broker.state(); len(s.dead) > 0 || r.server.Lookup("orders", "a").State != warifu.StateCompleted {
-					r.Errorf("%d dead letters; log %q", len(s.dead), r.lines)
+					r.Errorf("%d dead letters, log %q; want none and the event completed", len(s.dead), r.logLines)
 				}
 			})
 		})
@@ -396,8 +404,8 @@ func TestDeployDuringAnOutageDoesNotConvictASuspect(t *testing.T) {
 func TestCrashOfADuplicateDoesNotUseUpTheLastTry(t *testing.T) {
 	for name, detected := range map[string]bool{"the copy finds the marker": false, "the duplicate finds it": true} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.crash(4, "a")
+			runLoopTest(t, func(r *loopTest) {
+				r.simulateCrashes(4, "a")
 				r.start()
 				if detected {
 					r.send("a")
@@ -408,16 +416,16 @@ func TestCrashOfADuplicateDoesNotUseUpTheLastTry(t *testing.T) {
 				}}
 				elapse(10 * time.Second)
 				r.wantEffects("a")
-				r.wantDeadLetters(0)
+				r.wantDeadLetterCount(0)
 			})
 		})
 	}
 }
 
 func TestLastTryWaitsUntilItCanBeRecorded(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(3, "a")
-		r.claimElsewhere(markerOfA + "/tried") // the server refuses the worker's claim until this lease ends
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(3, "a")
+		r.claimElsewhere(crashMarkerOfA + "/tried") // the server refuses the worker's claim until this lease ends
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 		r.start()
 		elapse(25 * time.Second)
@@ -427,22 +435,22 @@ func TestLastTryWaitsUntilItCanBeRecorded(t *testing.T) {
 	})
 }
 
-func TestRedeliveryOfAParkedSuspectWaitsToo(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(3, "a")
+func TestRedeliveryOfAnEventParkedForCrashesIsParkedToo(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(3, "a")
 		for range 2 {
 			r.send("a")
 			r.runFor(10 * time.Second)
 		}
 		r.wantEffects()
-		if n := r.logged("message parked", "reason=CRASHED"); n != 2 {
-			r.Errorf("log = %q", r.lines)
+		if n := r.countLogLines("message parked", "reason=CRASHED"); n != 2 {
+			r.Errorf("log = %q, want the message parked twice as CRASHED", r.logLines)
 		}
 	})
 }
 
-func TestSuspectDoesNotRunUnprotected(t *testing.T) {
-	run(t, func(r *rig) {
+func TestLastTryDoesNotRunUnprotected(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{FailOpen: true})
 		r.start()
 		elapse(time.Second)

@@ -11,11 +11,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A message that has crashed workers three times gets one last try, alone. The loop claims a crash
+// marker for it, and writes the crash record "/tried". If the marker's lease then expires, the loop
+// infers a crash and dead-letters the message. Most of these tests expire it for other reasons.
+
 // loseLeaseInOutage makes the next handler run start an outage, and wait until that ends its lease.
-func (r *rig) loseLeaseInOutage() <-chan *warifutest.Fault {
+func (r *loopTest) loseLeaseInOutage() <-chan *warifutest.Fault {
 	outages := make(chan *warifutest.Fault, 1)
 	var started atomic.Bool
-	r.before = func(ctx context.Context, _ *consumer.Message) error {
+	r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 		if !started.Swap(true) {
 			outages <- r.server.StoreOutage()
 			<-ctx.Done()
@@ -25,12 +29,12 @@ func (r *rig) loseLeaseInOutage() <-chan *warifutest.Fault {
 	return outages
 }
 
-func TestDeploysDuringOutagesDoNotConvictDuplicates(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
-		r.broker.limit, r.cfg.RetryPeriod = 100, time.Minute
-		r.crash(3, "a")
-		held := []consumer.Message{suspectCopy("1f"), suspectCopy("2e")}
+func TestDeploysDuringOutagesAreNotCrashesOfDuplicates(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.broker.deliveryLimit, r.cfg.RetryPeriod = 100, time.Minute
+		r.simulateCrashes(3, "a")
+		held := []consumer.Message{parkedCrashCopy("1f"), parkedCrashCopy("2e")}
 		for range 2 { // each copy gets a last try in turn
 			client := r.server.Client()
 			r.cfg.Handler = consumer.Service(client, r.handle)
@@ -41,73 +45,73 @@ func TestDeploysDuringOutagesDoNotConvictDuplicates(t *testing.T) {
 			if elapse(time.Minute); r.stop() != nil {
 				r.Fatal(r.stop())
 			}
-			_ = client.Close() // it reports what the outage kept it from sending
+			_ = client.Close() // fails, because the outage left calls unsent
 			outage.End()
 			held = append(held[1:], <-r.broker.parking)
 		}
-		r.before, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
+		r.beforeEffect, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
 		r.broker.parking <- held[0]
 		r.start()
 		elapse(5 * time.Minute)
 		r.wantEffects("a")
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestOwnLostReleaseDoesNotConvictASuspect(t *testing.T) {
-	run(t, func(r *rig) {
-		r.connect(closeMayFail{r.T})
+func TestWorkersOwnLostMarkerReleaseIsNotACrash(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
 		r.cfg.Handler = consumer.Service(r.server.Client(), r.handle) // the outage must not open the breaker of r.client
 		outages := r.loseLeaseInOutage()
-		r.crash(3, "a")
-		r.broker.parking <- suspectCopy("1f")
+		r.simulateCrashes(3, "a")
+		r.broker.parking <- parkedCrashCopy("1f")
 		r.start()
 		outage := <-outages
 		elapse(time.Minute)
 		outage.End()
-		r.claimElsewhere(markerOfA) // as if the release did not arrive
+		r.claimElsewhere(crashMarkerOfA) // as if the release did not arrive
 		elapse(5 * time.Minute)
 		r.wantEffects("a")
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestDeployBeforeTheLastTryRunsDoesNotConvictASuspect(t *testing.T) {
-	run(t, func(r *rig) {
-		tried := markerOfA + "/tried1fx0"
-		r.broker.limit = 100
-		r.crash(3, "a")
-		r.claimElsewhere(tried) // the worker gets no confirmation of its verdict
-		r.broker.parking <- suspectCopy("1f")
+func TestDeployBeforeTheLastTryRunsIsNotACrash(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		tried := crashMarkerOfA + "/tried1fx0"
+		r.broker.deliveryLimit = 100
+		r.simulateCrashes(3, "a")
+		r.claimElsewhere(tried) // the worker gets no confirmation of its crash record
+		r.broker.parking <- parkedCrashCopy("1f")
 		r.runFor(10 * time.Second)
 		r.wantEffects()
-		r.crash(1, "a", markerOfA) // as if its releases were lost
-		r.record(tried)
+		r.simulateCrashes(1, "a", crashMarkerOfA) // as if its releases were lost
+		r.recordCompleted(tried)
 		r.runFor(time.Minute)
 		r.wantEffects("a")
 	})
 }
 
-// A neighbour's crash would count against the last try.
-func TestSlowLastTryHasNoNeighbour(t *testing.T) {
+// Another handler's crash would count against the last try.
+func TestSlowLastTryRunsAloneThroughout(t *testing.T) {
 	for name, crashes := range map[string]int{"ordinary": 0, "interrupted once": 1, "interrupted twice": 2} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				var running atomic.Int32
-				r.before = func(_ context.Context, m *consumer.Message) error {
+				r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 					defer running.Add(-1)
 					before := running.Add(1)
 					if time.Sleep(2 * time.Minute); m.ID == "a" && (before != 1 || running.Load() != 1) {
-						r.Errorf("the last try ran among %d and %d handlers", before, running.Load())
+						r.Errorf("%d handlers ran at the start of the last try and %d at its end, want 1", before, running.Load())
 					}
 					return nil
 				}
-				r.crash(3, "a")
-				r.crash(crashes, "early", "late")
+				r.simulateCrashes(3, "a")
+				r.simulateCrashes(crashes, "early", "late")
 				r.send("early")
 				r.start()
 				elapse(10 * time.Second)
-				r.broker.parking <- suspectCopy("1f")
+				r.broker.parking <- parkedCrashCopy("1f")
 				elapse(130 * time.Second)
 				r.send("late")
 				elapse(5 * time.Minute)
@@ -118,15 +122,15 @@ func TestSlowLastTryHasNoNeighbour(t *testing.T) {
 }
 
 func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.StallTimeout = time.Minute
-		r.before = func(ctx context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, m *consumer.Message) error {
 			if m.ID == "a" {
 				<-ctx.Done()
 			}
 			return warifu.Retryable(ctx.Err())
 		}
-		r.broker.parking <- suspectCopy("1f")
+		r.broker.parking <- parkedCrashCopy("1f")
 		r.start()
 		elapse(5 * time.Second)
 		r.send("b")
@@ -137,10 +141,10 @@ func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
 	})
 }
 
-func TestHungSuspectBlocksOthersBrieflyBeforeItsLastTry(t *testing.T) {
-	run(t, func(r *rig) {
-		r.hanging(true)
-		r.crash(2, "hung")
+func TestHungIsolatedRunBeforeTheLastTryBlocksOthersBriefly(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.makeHandlerHang(true)
+		r.simulateCrashes(2, "hung")
 		r.send("hung")
 		r.start()
 		elapse(time.Second)
@@ -151,12 +155,12 @@ func TestHungSuspectBlocksOthersBrieflyBeforeItsLastTry(t *testing.T) {
 }
 
 func TestDeadLetterThatIsPublishedAgainRuns(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.crashInLastTry()
 		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 		r.start()
 		elapse(10 * time.Second)
-		r.wantDead(consumer.ReasonCrashed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
 		r.send("a")
 		elapse(10 * time.Second)
 		r.wantEffects("a")

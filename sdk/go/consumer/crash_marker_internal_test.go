@@ -8,14 +8,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// An earlier server applies HOLD to markers and verdicts. An ordinary event ID stands in for that.
-func TestBookkeepingRecoversFromDoubt(t *testing.T) {
+// The loop stores crash markers and crash records as events. An earlier server applies HOLD to them,
+// so an expired lease puts them in doubt. Ordinary event IDs stand in for that here.
+func TestCrashMarkerAndRecordInDoubtCanStillBeWritten(t *testing.T) {
 	t.Parallel()
 	server := warifutest.NewServer(t)
 	server.Consumer("orders", warifutest.Policy{Hold: true})
 	client := server.Client()
-	marker, verdict := warifu.Event{Consumer: "orders", ID: "marker"}, warifu.Event{Consumer: "orders", ID: "verdict"}
-	for _, e := range []warifu.Event{marker, verdict} {
+	marker, crashRecord := warifu.Event{Consumer: "orders", ID: "marker"}, warifu.Event{Consumer: "orders", ID: "verdict"}
+	for _, e := range []warifu.Event{marker, crashRecord} {
 		if _, err := client.Claim(t.Context(), e); err != nil {
 			t.Fatal(err)
 		}
@@ -24,14 +25,14 @@ func TestBookkeepingRecoversFromDoubt(t *testing.T) {
 
 	crashed, unmark, err := claimMarker(t.Context(), client, marker, true)
 	if err != nil || !crashed {
-		t.Fatalf("crashed = %v, %v", crashed, err)
+		t.Fatalf("claimMarker = %v, %v; want it to report a crash", crashed, err)
 	}
 	unmark()
-	if _, err := (&serviceHandler{client: client}).record(t.Context(), verdict, []byte("1")); err != nil {
+	if _, err := (&serviceHandler{client: client}).record(t.Context(), crashRecord, []byte("1")); err != nil {
 		t.Fatal(err)
 	}
-	m, v := server.Lookup("orders", marker.ID).State, server.Lookup("orders", verdict.ID).State
+	m, v := server.Lookup("orders", marker.ID).State, server.Lookup("orders", crashRecord.ID).State
 	if m != warifu.StateReleased || v != warifu.StateCompleted {
-		t.Errorf("the marker is %v, and the verdict %v", m, v)
+		t.Errorf("the marker is %v and the crash record %v, want released and completed", m, v)
 	}
 }

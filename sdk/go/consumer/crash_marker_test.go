@@ -10,43 +10,48 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-var parkedSuspect = consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
+// While an event that may have crashed a worker runs alone, the loop claims a crash marker. If the
+// marker's lease expires, the loop counts a crash.
+
+// copyDueForLastTry is event "a", parked after three crashes. Another crash would dead-letter it.
+var copyDueForLastTry = consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 
 func TestLastTryThatOutlastsItsLeaseIsNoCrash(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(50 * time.Second); return nil }
-		r.broker.parking <- parkedSuspect
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(50 * time.Second); return nil }
+		r.broker.parking <- copyDueForLastTry
 		r.start()
 		elapse(35 * time.Second)
 		r.server.Clock.Advance(time.Minute)
-		r.broker.parking <- parkedSuspect
+		r.broker.parking <- copyDueForLastTry
 		elapse(2 * time.Minute)
-		r.wantBroker(2, 2, 0)
+		r.wantDeliveredAckedReleased(2, 2, 0)
 		r.wantEffects("a")
 	})
 }
 
 func TestMarkerIsReleasedAfterAnOutage(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
-		r.broker.parking <- parkedSuspect
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
+		r.broker.parking <- copyDueForLastTry
 		r.start()
 		elapse(3 * time.Second)
 		outage := r.server.StoreOutage()
 		elapse(time.Minute)
 		outage.End()
-		if elapse(time.Minute); r.server.Lookup("orders", markerOfA).State != warifu.StateReleased {
-			r.Errorf("the marker is %v", r.server.Lookup("orders", markerOfA).State)
+		if elapse(time.Minute); r.server.Lookup("orders", crashMarkerOfA).State != warifu.StateReleased {
+			r.Errorf("the marker is %v, want it released", r.server.Lookup("orders", crashMarkerOfA).State)
 		}
 	})
 }
 
-// A suspect releases its grant while it waits for its turn. Another suspect's crash must not clear it.
-func TestSuspicionOutlastsTheWorker(t *testing.T) {
-	run(t, func(r *rig) {
-		r.broker.limit = 100
-		r.crash(2, "a")
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
+// An interrupted event releases its grant while it waits for its turn to run alone. That release
+// must not make the next worker treat it as an ordinary event.
+func TestInterruptedEventStillGetsAMarkerAfterARestart(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.broker.deliveryLimit = 100
+		r.simulateCrashes(2, "a")
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(5 * time.Second); return nil }
 		r.send("busy")
 		r.start()
 		elapse(time.Second)
@@ -56,19 +61,19 @@ func TestSuspicionOutlastsTheWorker(t *testing.T) {
 		}
 		r.wantEffects("busy")
 		r.start()
-		if elapse(2 * time.Second); r.server.Lookup("orders", markerOfA).State != warifu.StateInProgress {
-			r.Error("the suspect runs without a marker")
+		if elapse(2 * time.Second); r.server.Lookup("orders", crashMarkerOfA).State != warifu.StateInProgress {
+			r.Error("the interrupted event runs without a crash marker")
 		}
 	})
 }
 
-func TestVerdictOnOtherContentDoesNotStopALastTry(t *testing.T) {
-	run(t, func(r *rig) {
-		earlier := warifu.Event{Consumer: "orders", ID: markerOfA + "/tried", Digests: []warifu.Digest{digest.Raw([]byte("other"))}}
+func TestCrashRecordOfOtherContentDoesNotStopALastTry(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		earlier := warifu.Event{Consumer: "orders", ID: crashMarkerOfA + "/tried", Digests: []warifu.Digest{digest.Raw([]byte("other"))}}
 		if _, err := r.client.Record(r.Context(), earlier, warifu.Completion{}); err != nil {
 			r.Fatal(err)
 		}
-		r.broker.parking <- parkedSuspect
+		r.broker.parking <- copyDueForLastTry
 		r.start()
 		elapse(10 * time.Second)
 		r.wantEffects("a")

@@ -16,7 +16,8 @@ func (c *debeziumCase) message() *consumer.Message {
 	return &consumer.Message{Key: c.Key, Body: []byte(c.Body)}
 }
 
-func TestDebeziumVectors(t *testing.T) {
+// Cases with the same name are resends of one change, and must get the same ID and digest.
+func TestDebeziumIDsAndDigestsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {
 		Format                    int
@@ -29,7 +30,7 @@ func TestDebeziumVectors(t *testing.T) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&vectors); err != nil || vectors.Format != 1 || len(vectors.Changes) == 0 {
-		t.Fatalf("format %d, %v", vectors.Format, err)
+		t.Fatalf("vectors have format %d and error %v, want format 1 and some changes", vectors.Format, err)
 	}
 	format := consumer.Debezium()
 	names, first := map[string]string{}, map[string]debeziumCase{}
@@ -37,23 +38,23 @@ func TestDebeziumVectors(t *testing.T) {
 		id, err := format.ID(c.message())
 		digests, _ := format.Digests(c.message())
 		if err != nil || id != c.ID || hex.EncodeToString(digests[0].Value) != c.Digest || format.Skip(c.message()) {
-			t.Errorf("%s: ID %s, digests %x, %v", c.Name, id, digests, err)
+			t.Errorf("%s: ID %s, digests %x, %v; want %s and %s, not skipped", c.Name, id, digests, err, c.ID, c.Digest)
 		}
 		if got := vectorTime(format.Time(c.message())); got != c.Time {
-			t.Errorf("%s: time %q", c.Name, got)
+			t.Errorf("%s: time %q, want %q", c.Name, got, c.Time)
 		}
 		if other, ok := names[id]; ok && other != c.Name {
-			t.Errorf("%q and %q have one ID", c.Name, other)
+			t.Errorf("the different changes %q and %q have the same ID", c.Name, other)
 		}
 		if earlier, ok := first[c.Name]; ok && (earlier.ID != id || earlier.Digest != c.Digest) {
-			t.Errorf("%s: a resend is no duplicate", c.Name)
+			t.Errorf("%s: a resend has another ID or digest", c.Name)
 		}
 		names[id], first[c.Name] = c.Name, c
 	}
 	for skip, cases := range map[bool][]debeziumCase{true: vectors.Skipped, false: vectors.Refused} {
 		for _, c := range cases {
 			if id, err := format.ID(c.message()); err == nil || format.Skip(c.message()) != skip {
-				t.Errorf("%s: ID %q, skipped %t", c.Name, id, !skip)
+				t.Errorf("%s: ID %q, %v; want an error and skipped = %t", c.Name, id, err, skip)
 			}
 		}
 	}
@@ -65,6 +66,6 @@ func TestDebeziumInnerIDWorksWithAnyConnector(t *testing.T) {
 	m := &consumer.Message{Body: []byte(`{"schema":{},"payload":{"op":"c","source":{"connector":"db2"},"after":{"id":7}}}`)}
 	id, err := format.InnerID(consumer.JSONField("/after/id"))(m)
 	if digests, _ := format.Digests(m); id != "7" || len(digests) != 1 {
-		t.Errorf("ID %q, digests %v, %v", id, digests, err)
+		t.Errorf("ID %q, digests %v, %v; want 7 and one digest", id, digests, err)
 	}
 }

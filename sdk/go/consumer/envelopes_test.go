@@ -23,7 +23,7 @@ type envelopeCase struct {
 
 var presets = map[string]consumer.Envelope{"cloudevents": consumer.CloudEvents(), "sns": consumer.SNS(), "eventbridge": consumer.EventBridge()}
 
-func TestEnvelopeVectors(t *testing.T) {
+func TestEnvelopePresetsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {
 		Format         int
@@ -37,14 +37,14 @@ func TestEnvelopeVectors(t *testing.T) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&vectors); err != nil || vectors.Format != 1 || len(vectors.Valid) == 0 {
-		t.Fatalf("format %d, %v", vectors.Format, err)
+		t.Fatalf("vectors have format %d and error %v, want format 1 and some cases", vectors.Format, err)
 	}
 	for _, c := range vectors.Valid {
 		t.Run(c.Preset+"/"+c.Name, c.check)
 	}
 	for _, c := range vectors.Invalid {
 		if id, err := presets[c.Preset].ID(&consumer.Message{Body: []byte(c.Body)}); err == nil {
-			t.Errorf("%s: got the ID %q", c.Name, id)
+			t.Errorf("%s: got the ID %q, want an error", c.Name, id)
 		}
 	}
 	for _, c := range vectors.Times {
@@ -58,7 +58,7 @@ func TestHeaderTimeReadsAMQPTimestamp(t *testing.T) {
 	t.Parallel()
 	want := time.UnixMilli(1767323045123)
 	if got, err := consumer.HeaderTime("at")(&consumer.Message{Headers: map[string]string{"at": adapter.Text(want)}}); !got.Equal(want) {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("got %v, %v; want %v", got, err, want)
 	}
 }
 
@@ -69,23 +69,23 @@ func (c *envelopeCase) check(t *testing.T) {
 		m.Headers[name] = value
 	}
 	if id, err := e.ID(m); id != c.ID || (err != nil) != (c.ID == "") {
-		t.Errorf("ID %q, %v", id, err)
+		t.Errorf("ID = %q, %v; want %q", id, err, c.ID)
 	}
 	if id, err := e.InnerID(consumer.JSONField("/order"))(m); c.InnerID != "" && id != c.InnerID {
-		t.Errorf("inner ID %q, %v", id, err)
+		t.Errorf("inner ID = %q, %v; want %q", id, err, c.InnerID)
 	}
 	if got := vectorTime(e.Time(m)); got != c.Time {
-		t.Errorf("time %q", got)
+		t.Errorf("time = %q, want %q", got, c.Time)
 	}
 	if inner, err := e.Unwrap(m); err != nil || string(inner.Body) != c.Payload || len(m.Headers) != len(c.Headers) {
-		t.Errorf("unwrapped %+v from %+v, %v", inner, m, err)
+		t.Errorf("unwrapped %+v from %+v, %v; want the payload %q and the original headers unchanged", inner, m, err, c.Payload)
 	}
 	got, err := e.Digests(m)
 	if len(got) != 1 || got[0].Scheme != c.Preset+"-sha256.v1" || hex.EncodeToString(got[0].Value) != c.Digest {
-		t.Errorf("digests %v, %v", got, err)
+		t.Errorf("digests = %v, %v; want one of the preset's scheme with value %s", got, err, c.Digest)
 	}
 	if both, err := e.MigrationDigests(m); !reflect.DeepEqual(both, append(got, digest.Raw([]byte(c.Body)))) {
-		t.Errorf("migration digests %v, %v", both, err)
+		t.Errorf("migration digests = %v, %v; want the preset's and then the raw one", both, err)
 	}
 }
 

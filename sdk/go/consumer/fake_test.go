@@ -22,7 +22,7 @@ import (
 
 const ackTimeout = 3 * time.Second
 
-// fakeBroker is a queue in memory that counts what the loop does.
+// fakeBroker is an in-memory queue that counts what the consumer loop does.
 type fakeBroker struct {
 	source, parking chan consumer.Message
 	fetchErrors     chan error
@@ -30,8 +30,8 @@ type fakeBroker struct {
 	pollTime        time.Duration // after which Fetch returns nothing
 	keepAliveTime   time.Duration
 	releaseHangs    bool
-	limit           int // of deliveries; with it, a released message returns
-	headerRoom      int // for a copy, in bytes; 0 is no limit
+	deliveryLimit   int // if set, a released message is redelivered up to this count
+	headerBytesMax  int // the size limit of a copy's headers; 0 is no limit
 	// publishesTwice stores each parked copy twice, as a lost confirmation does.
 	publishesTwice bool
 	parksElsewhere bool // another worker gets the parked copies
@@ -92,7 +92,7 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 			return io.EOF
 		}
 		var count int
-		if s.limit > 0 {
+		if s.deliveryLimit > 0 {
 			count, _ = m.Raw.(int)
 			count++
 			m.Raw = count
@@ -101,7 +101,7 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 		entry, _ := m.Raw.(consumer.LogEntry)
 		deliver(consumer.Delivery{
 			Entry: entry, Message: m, OrderKey: m.Key, AckTimeout: ackTimeout, Revoked: s.state().revoked,
-			Receipt: &fakeReceipt{s, m, time.Now()}, Count: count, Limit: s.limit, Position: "at-" + m.Key,
+			Receipt: &fakeReceipt{s, m, time.Now()}, Count: count, Limit: s.deliveryLimit, Position: "at-" + m.Key,
 		})
 		return nil
 	case <-time.After(cmp.Or(s.pollTime, forever)):
@@ -115,16 +115,16 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 
 type fakeReceipt struct {
 	*fakeSession
-	message consumer.Message
-	alive   time.Time
+	message     consumer.Message
+	lastTouched time.Time
 }
 
 func (r *fakeReceipt) touch(f func(*brokerState)) error {
 	r.update(func(s *brokerState) {
-		if time.Since(r.alive) > ackTimeout {
+		if time.Since(r.lastTouched) > ackTimeout {
 			s.expired++
 		}
-		r.alive = time.Now()
+		r.lastTouched = time.Now()
 		f(s)
 	})
 	return nil
@@ -150,7 +150,7 @@ func (r *fakeReceipt) Release(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	if count, ok := r.message.Raw.(int); ok && count < r.limit {
+	if count, ok := r.message.Raw.(int); ok && count < r.deliveryLimit {
 		r.queue <- r.message
 	}
 	return r.touch(func(s *brokerState) { s.released++ })
@@ -165,7 +165,7 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	for name, value := range headers {
 		size += len(name) + len(value)
 	}
-	if r.headerRoom != 0 && size > r.headerRoom {
+	if r.headerBytesMax != 0 && size > r.headerBytesMax {
 		return consumer.ErrTooLarge
 	}
 	m := r.message
@@ -184,37 +184,37 @@ func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, header
 	return r.state().confirmErr
 }
 
-// rig is a consumer on a fake broker and a real server, under a fake clock.
-type rig struct {
+// loopTest runs a consumer loop on a fake broker and a real Warifu server, in virtual time.
+type loopTest struct {
 	*testing.T
 	server   *warifutest.Server
 	client   *warifu.Client
 	broker   *fakeBroker
 	cfg      consumer.Config
 	consumer *consumer.Consumer
-	// before runs ahead of each effect, and an error prevents the effect.
-	before func(context.Context, *consumer.Message) error
-	wrap   func(consumer.Handler) consumer.Handler // applied to the handler of each worker that starts
+	// beforeEffect runs at the start of the handler. If it returns an error, there is no effect.
+	beforeEffect func(context.Context, *consumer.Message) error
+	wrap         func(consumer.Handler) consumer.Handler // applied to the handler of each worker that starts
 	// stop ends Run and returns its error.
 	stop func() error
 
-	mu      sync.Mutex
-	effects []string
-	lines   []string
+	mu       sync.Mutex
+	effects  []string
+	logLines []string
 }
 
-func (r *rig) Write(line []byte) (int, error) {
+func (r *loopTest) Write(line []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lines = append(r.lines, string(line))
+	r.logLines = append(r.logLines, string(line))
 	return len(line), nil
 }
 
-// logged counts the log lines that contain all parts.
-func (r *rig) logged(parts ...string) (n int) {
+// countLogLines counts the log lines that contain all parts.
+func (r *loopTest) countLogLines(parts ...string) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, line := range r.lines {
+	for _, line := range r.logLines {
 		if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) }) {
 			n++
 		}
@@ -222,17 +222,17 @@ func (r *rig) logged(parts ...string) (n int) {
 	return n
 }
 
-func numbered(prefix string, n int) (ids []string) {
+func numberedIDs(prefix string, n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, fmt.Sprintf("%s%04d", prefix, i))
 	}
 	return ids
 }
 
-// failing makes the handler fail for IDs with this prefix until d has passed.
-func (r *rig) failing(prefix string, d time.Duration, err error) {
+// failHandlerFor makes the handler fail for IDs with this prefix until d has passed.
+func (r *loopTest) failHandlerFor(prefix string, d time.Duration, err error) {
 	end := time.Now().Add(d)
-	r.before = func(_ context.Context, m *consumer.Message) error {
+	r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 		if strings.HasPrefix(m.ID, prefix) && time.Now().Before(end) {
 			return err
 		}
@@ -240,23 +240,23 @@ func (r *rig) failing(prefix string, d time.Duration, err error) {
 	}
 }
 
-func run(t *testing.T, test func(*rig)) {
+func runLoopTest(t *testing.T, test func(*loopTest)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{T: t, broker: &fakeBroker{
+		r := &loopTest{T: t, broker: &fakeBroker{
 			source: make(chan consumer.Message, 5000), parking: make(chan consumer.Message, 5000), fetchErrors: make(chan error, 1),
 		}}
 		r.cfg = consumer.Config{
 			Name: "orders", Broker: r.broker, ID: consumer.MessageID(), Logger: slog.New(slog.NewTextHandler(r, nil)),
 		}
-		r.connect(t)
+		r.useNewServer(t)
 		test(r)
 	})
 }
 
-// connect gives the consumer a new server.
-func (r *rig) connect(tb testing.TB) {
+// useNewServer gives the consumer a new server.
+func (r *loopTest) useNewServer(tb testing.TB) {
 	tb.Helper()
 	r.server = warifutest.NewServer(tb)
 	r.server.Clock.Run()
@@ -264,9 +264,9 @@ func (r *rig) connect(tb testing.TB) {
 	r.cfg.Handler = consumer.Service(r.client, r.handle)
 }
 
-func (r *rig) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
-	if r.before != nil {
-		if err := r.before(ctx, m); err != nil {
+func (r *loopTest) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
+	if r.beforeEffect != nil {
+		if err := r.beforeEffect(ctx, m); err != nil {
 			return warifu.Completion{}, err
 		}
 	}
@@ -276,7 +276,7 @@ func (r *rig) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (
 	return warifu.Completion{}, nil
 }
 
-func (r *rig) start() {
+func (r *loopTest) start() {
 	r.Helper()
 	var err error
 	cfg := r.cfg
@@ -297,32 +297,34 @@ func (r *rig) start() {
 	})
 }
 
-func (r *rig) send(ids ...string) {
+func (r *loopTest) send(ids ...string) {
 	for _, id := range ids {
 		r.broker.source <- consumer.Message{Topic: "orders", ID: id}
 	}
 }
 
-func (r *rig) sendKeyed(key string, ids ...string) {
+func (r *loopTest) sendKeyed(key string, ids ...string) {
 	for _, id := range ids {
 		r.broker.source <- consumer.Message{ID: id, Key: key}
 	}
 }
 
-func (r *rig) ordered() []string {
+func (r *loopTest) effectsInOrder() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.effects)
 }
 
-func (r *rig) wantEffects(want ...string) {
+// wantEffects checks the sorted IDs of the messages whose handler had its effect.
+func (r *loopTest) wantEffects(want ...string) {
 	r.Helper()
-	if got := slices.Sorted(slices.Values(r.ordered())); !slices.Equal(got, want) {
+	if got := slices.Sorted(slices.Values(r.effectsInOrder())); !slices.Equal(got, want) {
 		r.Fatalf("effects = %v, want %v", got, want)
 	}
 }
 
-func (r *rig) wantBroker(delivered, acked, released int, dead ...consumer.Reason) {
+// wantDeliveredAckedReleased checks the broker's counts, and the sorted reasons of its dead letters.
+func (r *loopTest) wantDeliveredAckedReleased(delivered, acked, released int, dead ...consumer.Reason) {
 	r.Helper()
 	s := r.broker.state()
 	var reasons []consumer.Reason
@@ -336,21 +338,22 @@ func (r *rig) wantBroker(delivered, acked, released int, dead ...consumer.Reason
 	}
 }
 
-// wantDeadLetters is wantDead for a consumer that still holds messages.
-func (r *rig) wantDeadLetters(n int) {
+// wantDeadLetterCount checks only the dead letters, so the consumer may still hold messages.
+func (r *loopTest) wantDeadLetterCount(n int) {
 	r.Helper()
 	if got := len(r.broker.state().dead); got != n {
 		r.Fatalf("%d dead letters, want %d", got, n)
 	}
 }
 
-func (r *rig) wantConfigError() {
+func (r *loopTest) wantConfigError() {
 	r.Helper()
 	if err := r.stop(); !errors.Is(err, consumer.ErrConfig) {
 		r.Fatalf("Run = %v, want ErrConfig", err)
 	}
 }
 
+// elapse advances virtual time, and waits until every goroutine is blocked.
 func elapse(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -11,8 +11,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
+// A run that loses its lease cannot store its completion. The worker keeps the result for a while,
+// and stores it when it next gets a grant, instead of running the handler again.
+
 // outlastLease makes the first run take two seconds, during which a clock step ends its lease.
-func (r *rig) outlastLease(err error) *atomic.Int32 {
+func (r *loopTest) outlastLease(err error) *atomic.Int32 {
 	var runs atomic.Int32
 	r.cfg.Handler = consumer.Service(r.client, func(context.Context, *consumer.Message, warifu.Grant) (warifu.Completion, error) {
 		if runs.Add(1) > 1 {
@@ -29,10 +32,10 @@ func (r *rig) outlastLease(err error) *atomic.Int32 {
 }
 
 func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
-	duplicate := func(r *rig) { r.send("a") }
-	elsewhere := func(r *rig) { r.claimElsewhere("a") }
+	duplicate := func(r *loopTest) { r.send("a") }
+	elsewhere := func(r *loopTest) { r.claimElsewhere("a") }
 	for name, c := range map[string]struct {
-		takeOver func(*rig)
+		takeOver func(*loopTest)
 		err      error
 		runs     int32
 		body     string
@@ -43,13 +46,13 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 		"failed":                   {duplicate, errHandler, 2, "second"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				runs := r.outlastLease(c.err)
 				c.takeOver(r)
 				elapse(2 * time.Minute)
 				record, s := r.server.Lookup("orders", "a"), r.broker.state()
 				if runs.Load() != c.runs || string(record.Stored.Body) != c.body || s.acked != s.delivered {
-					r.Errorf("%d runs, %d of %d acknowledged, record %+v", runs.Load(), s.acked, s.delivered, record)
+					r.Errorf("%d runs, %d of %d acknowledged, record %+v; want %d runs, all acknowledged, and body %q", runs.Load(), s.acked, s.delivered, record, c.runs, c.body)
 				}
 			})
 		})
@@ -57,26 +60,26 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 }
 
 func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {
 			r.Fatal(r.stop())
 		}
 		elapse(time.Minute)
-		r.record("a")
+		r.recordCompleted("a")
 		r.server.Forget("orders", "a")
 		r.send("a")
 		r.start()
 		elapse(time.Minute)
 		if got := runs.Load(); got != 2 {
-			r.Errorf("%d runs", got)
+			r.Errorf("%d runs, want 2", got)
 		}
 	})
 }
 
-func TestFinishedRunExpires(t *testing.T) {
-	run(t, func(r *rig) {
+func TestKeptResultOfAFinishedRunExpires(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
@@ -87,13 +90,13 @@ func TestFinishedRunExpires(t *testing.T) {
 		r.send("a")
 		r.start()
 		if elapse(time.Minute); runs.Load() != 2 {
-			r.Errorf("%d runs", runs.Load())
+			r.Errorf("%d runs, want 2", runs.Load())
 		}
 	})
 }
 
-func TestFinishedRunDoesNotAnswerForOtherContent(t *testing.T) {
-	run(t, func(r *rig) {
+func TestFinishedRunIsNotUsedForOtherContent(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.parksElsewhere = true
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
@@ -101,7 +104,7 @@ func TestFinishedRunDoesNotAnswerForOtherContent(t *testing.T) {
 			r.Fatal(r.stop())
 		}
 		elapse(time.Minute)
-		r.record("a")
+		r.recordCompleted("a")
 		r.server.Forget("orders", "a")
 		other := []byte("other")
 		if _, err := r.client.Claim(r.Context(), warifu.Event{Consumer: "orders", ID: "a", Digests: []warifu.Digest{digest.Raw(other)}}); err != nil {
@@ -110,7 +113,7 @@ func TestFinishedRunDoesNotAnswerForOtherContent(t *testing.T) {
 		r.broker.source <- consumer.Message{ID: "a", Body: other}
 		r.start()
 		if elapse(time.Minute); runs.Load() != 2 {
-			r.Errorf("%d runs", runs.Load())
+			r.Errorf("%d runs, want 2", runs.Load())
 		}
 	})
 }

@@ -12,7 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func TestNestedVerdictDoesNotDescribeTheOuterHandler(t *testing.T) {
+// The outer handler passes on the error of an inner Do. It counts as an ordinary failure, so the
+// message is dead-lettered after three attempts.
+func TestInnerUnavailableOrPermanentErrorIsAnOrdinaryFailure(t *testing.T) {
 	passOn := func(err error) error { return err }
 	for name, c := range map[string]struct{ inner, outer func(error) error }{
 		"unavailable":                      {consumer.Unavailable, passOn},
@@ -21,9 +23,9 @@ func TestNestedVerdictDoesNotDescribeTheOuterHandler(t *testing.T) {
 		"permanent, marked as no effect":   {consumer.Permanent, warifu.Retryable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.MaxAttempts = 3
-				r.before = func(ctx context.Context, _ *consumer.Message) error {
+				r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 					_, err := r.client.Do(ctx, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, warifu.Grant) (warifu.Completion, error) {
 						return warifu.Completion{}, c.inner(errHandler)
 					})
@@ -33,7 +35,7 @@ func TestNestedVerdictDoesNotDescribeTheOuterHandler(t *testing.T) {
 				r.start()
 				elapse(5 * time.Minute)
 				if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
-					r.Errorf("%+v", s)
+					r.Errorf("stats = %+v, want 3 failures and 1 dead letter", s)
 				}
 			})
 		})
@@ -44,6 +46,7 @@ type outOfStockError struct{}
 
 func (outOfStockError) Error() string { return "out of stock" }
 
+// The handler returns long after its timeout, when the event is already in doubt.
 func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
 		err     error
@@ -58,12 +61,12 @@ func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 		"no effect, outage":    {warifu.Retryable(errHandler), true, warifu.Succeeded, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				var runs atomic.Int32
 				r.server.Consumer("orders", warifutest.Policy{Hold: true})
 				r.cfg.HandlerTimeout = time.Second
 				r.cfg.Handler = consumer.Service(r.client, r.handle, warifu.WithRejections(warifu.Rejection[outOfStockError]("out-of-stock")))
-				r.before = func(context.Context, *consumer.Message) error {
+				r.beforeEffect = func(context.Context, *consumer.Message) error {
 					if runs.Add(1) > 1 {
 						return nil
 					}
@@ -76,7 +79,7 @@ func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 				r.start()
 				elapse(4 * time.Minute)
 				if got := r.server.Lookup("orders", "a"); got.State != warifu.StateCompleted || got.Stored.Outcome != c.outcome || runs.Load() != c.runs {
-					r.Errorf("%d runs; record %+v", runs.Load(), got)
+					r.Errorf("%d runs, record %+v; want %d runs and completion as %s", runs.Load(), got, c.runs, c.outcome)
 				}
 			})
 		})
@@ -86,12 +89,12 @@ func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
 	for name, holdMax := range map[string]time.Duration{"one lease": 30 * time.Second, "several leases": 100 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.server.Consumer("orders", warifutest.Policy{LeaseMax: 30 * time.Second, HoldMax: holdMax})
 				r.cfg.RetryPeriod, r.cfg.MaxAttempts = time.Minute, 3
-				r.before = func(ctx context.Context, _ *consumer.Message) error {
+				r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 					if <-ctx.Done(); !errors.Is(context.Cause(ctx), warifu.ErrLeaseLost) && r.Context().Err() == nil {
-						r.Errorf("cause = %v", context.Cause(ctx))
+						r.Errorf("context cause = %v, want ErrLeaseLost", context.Cause(ctx))
 					}
 					return warifu.Retryable(ctx.Err())
 				}
@@ -99,7 +102,7 @@ func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
 				r.start()
 				elapse(4 * holdMax)
 				if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
-					r.Errorf("%+v", s)
+					r.Errorf("stats = %+v, want 3 failures and 1 dead letter", s)
 				}
 			})
 		})
@@ -107,24 +110,24 @@ func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
 }
 
 func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.recovering()
-		r.crash(1, "hangs")
+		r.useRecoveryLookup()
+		r.simulateCrashes(1, "hangs")
 		r.send("hangs")
 		r.start()
 		elapse(100 * time.Second)
-		if got := r.logged("WARN", "lookup failed", "event_id=hangs", "timed out"); got != 2 {
-			r.Errorf("%d warnings for two lookups: %q", got, r.lines)
+		if got := r.countLogLines("WARN", "lookup failed", "event_id=hangs", "timed out"); got != 2 {
+			r.Errorf("%d warnings, want one for each of two lookups: %q", got, r.logLines)
 		}
 	})
 }
 
 // A full store refuses a marker, which is a new record, and still grants the event. Here the marker's
 // claim fails because it has less time than the event's.
-func TestSuspectDoesNotRunWithoutItsCrashMarker(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(2, "a")
+func TestInterruptedEventDoesNotRunWithoutItsCrashMarker(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(2, "a")
 		r.cfg.Handler = consumer.Service(r.server.Client(warifu.WithTimeout(time.Minute)), r.handle)
 		slow := r.server.Slow(1<<30, 6*time.Second, warifutest.CallClaim)
 		r.send("a")
@@ -134,6 +137,6 @@ func TestSuspectDoesNotRunWithoutItsCrashMarker(t *testing.T) {
 		slow.End()
 		elapse(time.Minute)
 		r.wantEffects("a")
-		r.wantDead()
+		r.wantAllAckedWithDeadLetters()
 	})
 }

@@ -14,36 +14,36 @@ import (
 
 func TestHealthFailsOnlyIfHungCodeStopsTheWorker(t *testing.T) {
 	const limit = 2 * time.Minute
-	many := numbered("e", 200)
+	many := numberedIDs("e", 200)
 	for name, c := range map[string]struct {
 		stalled bool
-		setUp   func(*rig)
+		setUp   func(*loopTest)
 	}{
-		"sixteen hung handlers": {true, func(r *rig) { r.hanging(false); r.send(numbered("hung", 16)...) }},
-		"hung ID function": {true, func(r *rig) {
+		"sixteen hung handlers": {true, func(r *loopTest) { r.makeHandlerHang(false); r.send(numberedIDs("hung", 16)...) }},
+		"hung ID function": {true, func(r *loopTest) {
 			r.cfg.ID = func(*consumer.Message) (string, error) { <-r.Context().Done(); return "a", nil }
 			r.send(many...)
 		}},
-		"hung OrderKey function": {true, func(r *rig) {
+		"hung OrderKey function": {true, func(r *loopTest) {
 			r.cfg.OrderKey = func(*consumer.Message) string { <-r.Context().Done(); return "" }
 			r.send("a")
 		}},
-		"fifteen hung handlers": {false, func(r *rig) { r.hanging(false); r.send(numbered("hung", 15)...) }},
-		"idle":                  {false, func(*rig) {}},
-		"slow handlers": {false, func(r *rig) {
-			r.before = func(context.Context, *consumer.Message) error { time.Sleep(limit - 5*time.Second); return nil }
+		"fifteen hung handlers": {false, func(r *loopTest) { r.makeHandlerHang(false); r.send(numberedIDs("hung", 15)...) }},
+		"idle":                  {false, func(*loopTest) {}},
+		"slow handlers": {false, func(r *loopTest) {
+			r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(limit - 5*time.Second); return nil }
 			r.send(many...)
 		}},
-		"handler's database down": {false, func(r *rig) { r.failing("", forever, warifu.Retryable(errHandler)); r.send(many...) }},
-		"ID function unavailable": {false, func(r *rig) { configuredFunctions["ID"](&r.cfg, downFor(forever)); r.send(many...) }},
-		"Warifu down, and one hung handler": {false, func(r *rig) {
-			r.hanging(false)
+		"handler's database down": {false, func(r *loopTest) { r.failHandlerFor("", forever, warifu.Retryable(errHandler)); r.send(many...) }},
+		"ID function unavailable": {false, func(r *loopTest) { configuredFunctions["ID"](&r.cfg, downFor(forever)); r.send(many...) }},
+		"Warifu down, and one hung handler": {false, func(r *loopTest) {
+			r.makeHandlerHang(false)
 			r.send("hung")
 			time.AfterFunc(time.Second, func() { r.server.StoreOutage(); r.send(many...) })
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.StallTimeout = limit
 				c.setUp(r)
 				r.start()
@@ -52,7 +52,7 @@ func TestHealthFailsOnlyIfHungCodeStopsTheWorker(t *testing.T) {
 					response, want := httptest.NewRecorder(), c.stalled && elapsed > limit
 					r.consumer.HealthHandler().ServeHTTP(response, httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/", http.NoBody))
 					if err := r.consumer.Health(); errors.Is(err, consumer.ErrStalled) != want || (response.Code != http.StatusOK) != want {
-						r.Fatalf("after %s: %v, status %d", elapsed, err, response.Code)
+						r.Fatalf("after %s: Health = %v, status %d; want stalled = %t", elapsed, err, response.Code, want)
 					}
 				}
 			})
@@ -61,9 +61,9 @@ func TestHealthFailsOnlyIfHungCodeStopsTheWorker(t *testing.T) {
 }
 
 func TestHealthRecoversWhenAHandlerReturns(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.Concurrency = 1
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(6 * time.Minute); return nil }
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(6 * time.Minute); return nil }
 		r.send("a", "b")
 		r.start()
 		for _, want := range []error{nil, consumer.ErrStalled, nil} {

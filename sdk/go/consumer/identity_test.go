@@ -16,8 +16,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// useSequence takes the ID, digest and event time from values that change with every copy.
-func (r *rig) useSequence() {
+// A parked or dead-lettered copy carries its original's event ID, digests and time in
+// HeaderIdentity. The loop trusts that header only on copies, because a producer could forge it.
+
+// useBrokerAssignedIDs takes the ID, digest and event time from values that change with every copy.
+func (r *loopTest) useBrokerAssignedIDs() {
 	r.server.Consumer("orders", warifutest.Policy{Hold: true})
 	r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
 	r.cfg.Digests = func(m *consumer.Message) ([]warifu.Digest, error) {
@@ -26,22 +29,24 @@ func (r *rig) useSequence() {
 	r.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now().UTC().Add(-time.Nanosecond), nil }
 }
 
-func (r *rig) wantDead(reasons ...consumer.Reason) {
+// wantAllAckedWithDeadLetters checks that every delivery was acknowledged, and the reasons of the
+// dead letters. No reasons means no dead letters.
+func (r *loopTest) wantAllAckedWithDeadLetters(reasons ...consumer.Reason) {
 	r.Helper()
 	n := r.broker.state().delivered
-	r.wantBroker(n, n, 0, reasons...)
+	r.wantDeliveredAckedReleased(n, n, 0, reasons...)
 }
 
-// oneEvent fails the test unless all claims are for the same event.
-type oneEvent struct {
+// sameEventHandler fails the test unless all claims are for the same event.
+type sameEventHandler struct {
 	consumer.Handler
 	t     *testing.T
 	first atomic.Pointer[warifu.Event]
 }
 
-func (h *oneEvent) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+func (h *sameEventHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 	if h.first.CompareAndSwap(nil, &e); !reflect.DeepEqual(&e, h.first.Load()) {
-		h.t.Errorf("claimed %v after %v", e, h.first.Load())
+		h.t.Errorf("claimed %v, want the first event %v", e, h.first.Load())
 	}
 	return h.Handler.Handle(ctx, e, m)
 }
@@ -53,14 +58,14 @@ func forgedHeaders() map[string]string {
 }
 
 func TestCopiesKeepTheOriginalEvent(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		const id = " é&due=1\n"
-		r.useSequence()
-		r.cfg.Handler, r.cfg.MaxAttempts = &oneEvent{Handler: r.cfg.Handler, t: r.T}, 1
+		r.useBrokerAssignedIDs()
+		r.cfg.Handler, r.cfg.MaxAttempts = &sameEventHandler{Handler: r.cfg.Handler, t: r.T}, 1
 		var log strings.Builder
 		r.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		var runs atomic.Int32
-		r.before = func(context.Context, *consumer.Message) error {
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
 			if runs.Add(1) == 1 {
 				return errHandler
 			}
@@ -69,23 +74,23 @@ func TestCopiesKeepTheOriginalEvent(t *testing.T) {
 		r.broker.source <- consumer.Message{ID: "a", Raw: id, Headers: forgedHeaders()}
 		r.start()
 		elapse(time.Second)
-		r.wantDead(consumer.ReasonHandlerFailed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
 		r.broker.parking <- r.broker.state().dead[0]
 		elapse(5 * time.Minute)
 		r.wantEffects()
 		r.server.ResolveRetry("orders", id)
 		elapse(2 * time.Minute)
 		r.wantEffects("a")
-		r.wantDead(consumer.ReasonHandlerFailed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
 		if n := strings.Count(log.String(), "new event ID"); n != 1 {
-			r.Errorf("%d warnings about the header in the source", n)
+			r.Errorf("%d warnings about the header in the source, want 1", n)
 		}
 	})
 }
 
-func TestDeadLetterKeepsOnlyWhatWasUsable(t *testing.T) {
-	run(t, func(r *rig) {
-		r.useSequence()
+func TestDeadLetterIdentityHasOnlyTheValidParts(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useBrokerAssignedIDs()
 		r.cfg.MaxMissingIDs = -1
 		r.cfg.Time = func(m *consumer.Message) (time.Time, error) {
 			if m.Raw == "1" {
@@ -98,22 +103,23 @@ func TestDeadLetterKeepsOnlyWhatWasUsable(t *testing.T) {
 			r.broker.source <- consumer.Message{Raw: id, Headers: forgedHeaders()}
 			elapse(time.Second)
 			if got := r.broker.state().dead[n].Header(consumer.HeaderIdentity); got != "id="+id {
-				r.Errorf("identity = %q", got)
+				r.Errorf("identity = %q, want only id=%s", got, id)
 			}
 		}
 		r.broker.parking <- r.broker.state().dead[1]
 		elapse(time.Second)
-		r.wantDead(consumer.ReasonInvalid, consumer.ReasonNoID, consumer.ReasonTooOld)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonInvalid, consumer.ReasonNoID, consumer.ReasonTooOld)
 		if got := r.broker.state().dead[2].Header(consumer.HeaderIdentity); got[:5] != "id=1&" {
-			r.Errorf("identity = %q", got)
+			r.Errorf("identity = %q, want id=1 followed by more fields", got)
 		}
 	})
 }
 
-func TestParkedCopyWithoutAnIdentity(t *testing.T) {
+// The copy runs if the producer chose its ID, or if the server already has a record of that ID.
+func TestParkedCopyWithoutAValidIdentityRunsOnlyUnderItsOwnID(t *testing.T) {
 	for name, c := range map[string]struct {
 		header            string
-		raw, known, works bool
+		raw, known, works bool // the ID comes from Raw; the server has the event; the copy runs
 	}{
 		"producer's ID":           {works: true},
 		"producer's ID in Raw":    {raw: true, known: true, works: true},
@@ -123,8 +129,8 @@ func TestParkedCopyWithoutAnIdentity(t *testing.T) {
 		"corrupt":                 {header: "id=a&digest=x&time=&due=2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.useSequence()
+			runLoopTest(t, func(r *loopTest) {
+				r.useBrokerAssignedIDs()
 				if r.cfg.Digests = nil; !c.raw {
 					r.cfg.ID = consumer.MessageID()
 				}
@@ -142,7 +148,7 @@ func TestParkedCopyWithoutAnIdentity(t *testing.T) {
 					r.wantEffects("a")
 					return
 				}
-				r.wantDead(consumer.ReasonNoID)
+				r.wantAllAckedWithDeadLetters(consumer.ReasonNoID)
 				r.broker.parking <- m // the acknowledgement was lost
 				elapse(3 * time.Minute)
 				r.wantEffects()
@@ -152,7 +158,7 @@ func TestParkedCopyWithoutAnIdentity(t *testing.T) {
 }
 
 func TestEventWaitsForAServerWhoseClockIsBehind(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Clock.Stop()
 		elapse(10 * time.Minute)
 		r.server.Clock.Run()
@@ -164,6 +170,6 @@ func TestEventWaitsForAServerWhoseClockIsBehind(t *testing.T) {
 		r.wantEffects()
 		elapse(2 * time.Minute)
 		r.wantEffects("new")
-		r.wantDead(consumer.ReasonInvalid, consumer.ReasonInvalid)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonInvalid, consumer.ReasonInvalid)
 	})
 }

@@ -17,8 +17,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func TestInbox(t *testing.T) {
-	run(t, func(r *rig) {
+// A missing table or connection pauses the loop. A failed commit and a mismatch are dead-lettered.
+func TestInboxAppliesOnceAndPausesWhileItsDatabaseIsUnusable(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		must := func(_ any, err error) {
 			r.Helper()
 			if err != nil {
@@ -51,12 +52,12 @@ func TestInbox(t *testing.T) {
 		elapse(time.Minute)
 		r.broker.source <- consumer.Message{ID: "a", Body: []byte("different")}
 		elapse(time.Minute)
-		r.wantBroker(4, 4, 0, consumer.ReasonHandlerFailed, consumer.ReasonMismatch)
+		r.wantDeliveredAckedReleased(4, 4, 0, consumer.ReasonHandlerFailed, consumer.ReasonMismatch)
 		var effects int
 		if err := db.QueryRow("SELECT count(*) FROM effects").Scan(&effects); err != nil || effects != 1 {
-			r.Errorf("%d effects, %v", effects, err)
+			r.Errorf("%d effects, %v; want 1", effects, err)
 		}
-		if r.logged("runs alone") > 0 {
+		if r.countLogLines("runs alone") > 0 {
 			r.Error("a duplicate counted as a crash")
 		}
 
@@ -65,7 +66,7 @@ func TestInbox(t *testing.T) {
 		r.send("gets no connection")
 		elapse(20 * time.Second)
 		if s := r.consumer.Stats(); s.Paused != 1 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want 1 message paused without a connection", s)
 		}
 		must(nil, taken.Close())
 	})
@@ -89,12 +90,12 @@ func memoryInbox(t *testing.T) (*inbox.Inbox, sqltx.DB[*sql.Conn]) {
 }
 
 func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		in, db := memoryInbox(r.T)
 		r.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 			return r.handle(ctx, m, warifu.Grant{})
 		})
-		r.failing("", 70*time.Second, errHandler)
+		r.failHandlerFor("", 70*time.Second, errHandler)
 		r.send("a")
 		r.start()
 		elapse(135 * time.Second) // after an unknown outcome, the third run would come at 225 s
@@ -102,16 +103,16 @@ func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
 	})
 }
 
-func TestVerdictOfANestedInboxDoesNotDescribeTheOuterHandler(t *testing.T) {
-	run(t, func(r *rig) {
+func TestUnavailableErrorOfANestedInboxIsAnOrdinaryFailure(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		in, db := memoryInbox(r.T)
 		r.cfg.MaxAttempts = 3
-		r.before = func(ctx context.Context, _ *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
 			_, err := inbox.Run(ctx, in, db, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, *sql.Conn) (warifu.Completion, error) {
 				return warifu.Completion{}, consumer.Unavailable(errHandler)
 			})
 			if !warifu.IsRetryable(err) {
-				r.Errorf("the inbox's own caller lost the mark: %v", err)
+				r.Errorf("inbox.Run = %v, want it to stay retryable for its direct caller", err)
 			}
 			return err
 		}
@@ -119,14 +120,14 @@ func TestVerdictOfANestedInboxDoesNotDescribeTheOuterHandler(t *testing.T) {
 		r.start()
 		elapse(2 * time.Minute)
 		if s := r.consumer.Stats(); s.Failures != 3 || s.DeadLettered != 1 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want 3 failures and 1 dead letter", s)
 		}
 	})
 }
 
-func TestBatchWithInbox(t *testing.T) {
+func TestBatchWithAnInboxAppliesEachEventOnce(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		in, db := memoryInbox(f.t)
 		f.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 			return f.handle(ctx, m, warifu.Grant{})

@@ -5,7 +5,10 @@ import (
 	"testing"
 )
 
-func TestReadLegacyBody(t *testing.T) {
+// LegacyBody is the text that an earlier release gave to the ID and digest functions. Their
+// results must not change in an upgrade, so it is preferred. An empty body probes whether a function
+// reads the text at all.
+func TestLegacyBodyIsUsedIfTheFunctionCanReadIt(t *testing.T) {
 	t.Parallel()
 	// Each case maps a body to the function's result. Another body is an error, and "down" an outage.
 	for name, c := range map[string]struct {
@@ -33,7 +36,7 @@ func TestReadLegacyBody(t *testing.T) {
 			}
 		})(&Message{Body: []byte("json"), LegacyBody: []byte("legacy")})
 		if got != c.want || isUnavailable(err) != (c.want == "down") {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, c.want)
 		}
 	}
 }

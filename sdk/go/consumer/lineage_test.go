@@ -11,21 +11,24 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A message that waits is parked again and again. Its copies form a lineage, numbered by generation
+// ("copy=root.generation"). The loop drops a copy only if a later one of its lineage is confirmed.
+
 func TestRepeatedPublishesDoNotMultiplyParkedCopies(t *testing.T) {
 	for name, c := range map[string]struct {
 		err  error
 		hold bool
 	}{"retried": {warifu.Retryable(errHandler), false}, "in doubt": {errHandler, true}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.server.Consumer("orders", warifutest.Policy{Hold: c.hold})
 				r.broker.publishesTwice = true
-				r.failing("", 6*time.Minute, c.err)
+				r.failHandlerFor("", 6*time.Minute, c.err)
 				r.send("a")
 				r.start()
 				elapse(6 * time.Minute)
 				if s := r.broker.state(); s.delivered > 30 || s.delivered == s.acked {
-					r.Fatalf("%d deliveries, %d acknowledged", s.delivered, s.acked)
+					r.Fatalf("%d deliveries and %d acknowledged, want at most 30 with a copy still held", s.delivered, s.acked)
 				}
 				if c.hold {
 					r.server.ResolveRetry("orders", "a")
@@ -38,9 +41,9 @@ func TestRepeatedPublishesDoNotMultiplyParkedCopies(t *testing.T) {
 }
 
 func TestCopyIsDroppedOnlyForAConfirmedSuccessor(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.publishesTwice = true
-		r.failing("", 6*time.Minute, warifu.Retryable(errHandler))
+		r.failHandlerFor("", 6*time.Minute, warifu.Retryable(errHandler))
 		r.send("a")
 		r.start()
 		elapse(2 * time.Minute)
@@ -50,29 +53,29 @@ func TestCopyIsDroppedOnlyForAConfirmedSuccessor(t *testing.T) {
 			r.Fatal(err)
 		}
 		if s := r.broker.state(); s.delivered-s.acked != 2 {
-			r.Errorf("%d deliveries, %d acknowledged", s.delivered, s.acked)
+			r.Errorf("%d deliveries and %d acknowledged, want both duplicate copies left unacknowledged", s.delivered, s.acked)
 		}
 	})
 }
 
 func TestCopyOfAnotherLineageIsKept(t *testing.T) {
-	run(t, func(r *rig) {
-		r.failing("", forever, warifu.Retryable(errHandler))
+	runLoopTest(t, func(r *loopTest) {
+		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.cfg.RetryPeriod = 10 * time.Minute
 		r.send("a")
 		r.start()
 		elapse(5 * time.Minute)
 		r.send("a")
 		elapse(20 * time.Minute)
-		r.wantDead(consumer.ReasonHandlerFailed, consumer.ReasonHandlerFailed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed, consumer.ReasonHandlerFailed)
 	})
 }
 
 func TestCopyThatFailsDuringAShutdownIsParkedAgain(t *testing.T) {
-	run(t, func(r *rig) {
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(2 * time.Second); return errHandler }
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(2 * time.Second); return errHandler }
 		r.cfg.MaxPause, r.cfg.RetryPeriod = -1, time.Hour
-		for _, id := range numbered("a", 16) {
+		for _, id := range numberedIDs("a", 16) {
 			r.broker.parking <- consumer.Message{ID: id, Headers: map[string]string{
 				consumer.HeaderRetryAt: "1", consumer.HeaderIdentity: "id=" + id + "&copy=f.1&due=1",
 			}}
@@ -81,30 +84,30 @@ func TestCopyThatFailsDuringAShutdownIsParkedAgain(t *testing.T) {
 		if elapse(time.Second); r.stop() != nil {
 			r.Fatal(r.stop())
 		}
-		r.wantBroker(16, 16, 0)
+		r.wantDeliveredAckedReleased(16, 16, 0)
 		if got := (<-r.broker.parking).Headers[consumer.HeaderIdentity]; !strings.Contains(got, "&copy=f.2&") {
-			r.Errorf("header = %s", got)
+			r.Errorf("header = %s, want generation 2 of lineage f", got)
 		}
 	})
 }
 
 func TestDuplicateCopiesDoNotAddRuns(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.publishesTwice = true
-		r.failing("", forever, errHandler)
+		r.failHandlerFor("", forever, errHandler)
 		r.send("a")
 		r.start()
-		if elapse(30 * time.Minute); r.logged("handler failed\" ") != 4 {
-			r.Errorf("log = %q", r.lines)
+		if elapse(30 * time.Minute); r.countLogLines("handler failed\" ") != 4 {
+			r.Errorf("log = %q, want 4 failed runs", r.logLines)
 		}
 	})
 }
 
 func TestOnlyOneDuplicateRetriesAnUnconfirmedCopy(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		revoked := make(chan struct{})
 		r.broker.update(func(s *brokerState) { s.revoked = revoked })
-		r.failing("", forever, warifu.Retryable(errHandler))
+		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.send("a")
 		r.start()
 		elapse(3 * time.Minute)
@@ -112,7 +115,7 @@ func TestOnlyOneDuplicateRetriesAnUnconfirmedCopy(t *testing.T) {
 		elapse(2*time.Minute + 30*time.Second)
 		before := r.broker.state().forwards
 		if before < 10 || before > 70 { // one at least every 5 s, and after the first few at most every 2.5 s
-			r.Errorf("%d copies were published", before)
+			r.Errorf("%d copies were published, want 10 to 70", before)
 		}
 		close(revoked)
 		elapse(time.Second)

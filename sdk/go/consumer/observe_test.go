@@ -11,14 +11,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-func (r *rig) observe(opts ...warifu.Option) {
+// useObserveMode makes every handler run, and only reports each run to the server.
+func (r *loopTest) useObserveMode(opts ...warifu.Option) {
 	r.client = r.server.Client(append(opts, warifu.WithObserve(true), warifu.WithLogger(r.cfg.Logger))...)
 	r.cfg.Handler = consumer.Service(r.client, r.handle)
 }
 
 func TestObservingRunsEveryMessage(t *testing.T) {
-	run(t, func(r *rig) {
-		r.observe()
+	runLoopTest(t, func(r *loopTest) {
+		r.useObserveMode()
 		r.cfg.Digests = func(m *consumer.Message) ([]warifu.Digest, error) {
 			switch m.ID {
 			case "panics":
@@ -32,52 +33,55 @@ func TestObservingRunsEveryMessage(t *testing.T) {
 		r.start()
 		elapse(time.Second)
 		r.wantEffects("", "", "", "", "a", "a", "panics", "unavailable")
-		r.wantBroker(8, 8, 0)
-		if got := r.client.Observed(); got != (warifu.ObserveStats{Recorded: 3, Duplicates: 1, Unusable: 6}) || r.logged("unusable") != 1 {
-			r.Errorf("%+v, logged %d", got, r.logged("unusable"))
+		r.wantDeliveredAckedReleased(8, 8, 0)
+		if got := r.client.Observed(); got != (warifu.ObserveStats{Recorded: 3, Duplicates: 1, Unusable: 6}) || r.countLogLines("unusable") != 1 {
+			r.Errorf("stats = %+v with %d warnings, want 3 recorded, 1 duplicate, 6 unusable and 1 warning", got, r.countLogLines("unusable"))
 		}
 	})
 }
 
 func TestObservingStartsWithoutWarifu(t *testing.T) {
-	for name, fault := range map[string]func(*rig){
-		"hung":    func(r *rig) { r.observe(); r.server.Slow(0, time.Hour, warifutest.CallPolicy, warifutest.CallClaim) },
-		"bad key": func(r *rig) { r.observe(warifu.WithAPIKey("wrong")) },
+	for name, fault := range map[string]func(*loopTest){
+		"hung": func(r *loopTest) {
+			r.useObserveMode()
+			r.server.Slow(0, time.Hour, warifutest.CallPolicy, warifutest.CallClaim)
+		},
+		"bad key": func(r *loopTest) { r.useObserveMode(warifu.WithAPIKey("wrong")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				fault(r)
 				r.send("a", "b")
 				r.start()
 				elapse(2 * time.Second)
-				r.wantBroker(2, 2, 0)
+				r.wantDeliveredAckedReleased(2, 2, 0)
 			})
 		})
 	}
 }
 
 func TestObservingRetriesAFailedHandlerWithoutDoubt(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.observe()
-		r.failing("", time.Second, errHandler)
+		r.useObserveMode()
+		r.failHandlerFor("", time.Second, errHandler)
 		r.send("a", "")
 		r.start()
 		elapse(10 * time.Minute)
 		r.wantEffects("", "a")
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestObservingABatch(t *testing.T) {
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+func TestObservedBatchSendsItsReportsBeforeItReturns(t *testing.T) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		client := f.link.Client(warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.DiscardHandler)))
 		f.cfg.Handler, f.cfg.Concurrency = consumer.Service(client, f.handle), 1
 		f.link.Slow(1, 300*time.Millisecond)
 		f.invoke("a a / b/fail", nil, nil, nil, errBatchHandler)
 		f.wantEffects("a", "a", "")
 		if got := client.Observed(); got != (warifu.ObserveStats{Recorded: 1, Duplicates: 1, Unusable: 1}) {
-			t.Errorf("before the process is frozen: %+v", got)
+			t.Errorf("stats = %+v, want 1 recorded, 1 duplicate and 1 unusable before the process is frozen", got)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // BenchmarkOutageMemory reports the live heap after an outage, divided by that after its first tenth.
-// A consumer loop and 16 direct callers share a client whose claims are applied but never answered.
+// A consumer loop and 16 direct callers share a client whose claims are applied, but get no response.
 func BenchmarkOutageMemory(b *testing.B) {
 	const tenth = 15 * time.Second
 	for b.Loop() {
@@ -25,7 +25,7 @@ func BenchmarkOutageMemory(b *testing.B) {
 		client := server.Client()
 		succeed := func(context.Context, warifu.Grant) (warifu.Completion, error) { return warifu.Completion{}, nil }
 		broker := &fakeBroker{source: make(chan consumer.Message, 5000)}
-		for _, id := range numbered("queued", cap(broker.source)) {
+		for _, id := range numberedIDs("queued", cap(broker.source)) {
 			broker.source <- consumer.Message{ID: id}
 		}
 		outage := server.LoseReplies(math.MaxInt, warifutest.CallClaim, warifutest.CallReconcile)

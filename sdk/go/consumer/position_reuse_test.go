@@ -18,14 +18,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// entry is the raw message of a broker that reuses positions.
-type entry struct {
+// logEntry is the raw message of a broker that reuses positions, as a recreated Kafka topic does.
+// Its stamp tells two messages at one offset apart.
+type logEntry struct {
 	offset int
 	time   string
 }
 
-func (e entry) Stamp() string { return e.time }
-func (e entry) Moved() any    { return entry{e.offset + 1, e.time} }
+func (e logEntry) Stamp() string { return e.time }
+func (e logEntry) Moved() any    { return logEntry{e.offset + 1, e.time} }
 
 func offsetID(m *consumer.Message) (string, error) {
 	if e, ok := m.Raw.(entry); ok {
@@ -34,10 +35,10 @@ func offsetID(m *consumer.Message) (string, error) {
 	return "", fmt.Errorf("no offset in %v", m.Raw)
 }
 
-// deliverAt delivers messages at offset 0. Each is named after its stamp.
-func (r *rig) deliverAt(body string, stamps ...string) {
+// deliverAtOffsetZero delivers one message for each stamp. The stamp is also the name of its effect.
+func (r *loopTest) deliverAtOffsetZero(body string, stamps ...string) {
 	for _, stamp := range stamps {
-		r.broker.source <- consumer.Message{ID: stamp, Body: []byte(body), Raw: entry{0, stamp}}
+		r.broker.source <- consumer.Message{ID: stamp, Body: []byte(body), Raw: logEntry{0, stamp}}
 		elapse(time.Minute)
 	}
 }
@@ -46,10 +47,10 @@ func noDigests(*consumer.Message) ([]warifu.Digest, error) { return nil, nil }
 
 func TestReusedPositionIsANewEvent(t *testing.T) {
 	t.Parallel()
-	for name, setUp := range map[string]func(*rig){
-		"default":    func(*rig) {},
-		"no digests": func(r *rig) { r.cfg.Digests = noDigests },
-		"eight digests": func(r *rig) {
+	for name, setUp := range map[string]func(*loopTest){
+		"default":    func(*loopTest) {},
+		"no digests": func(r *loopTest) { r.cfg.Digests = noDigests },
+		"eight digests": func(r *loopTest) {
 			r.cfg.Digests = func(*consumer.Message) (digests []warifu.Digest, _ error) {
 				for n := range 8 {
 					digests = append(digests, warifu.Digest{Scheme: fmt.Sprint("own/", n), Value: make([]byte, 16)})
@@ -57,47 +58,47 @@ func TestReusedPositionIsANewEvent(t *testing.T) {
 				return digests, nil
 			}
 		},
-		"any scheme matches": func(r *rig) {
+		"any scheme matches": func(r *loopTest) {
 			r.cfg.Digests = noDigests
 			r.server.Consumer("orders", warifutest.Policy{AcceptNoCommonScheme: true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.ID = offsetID
 				setUp(r)
 				r.start()
-				r.deliverAt("", "t1", "t2", "t1", "t2", "t3")
+				r.deliverAtOffsetZero("", "t1", "t2", "t1", "t2", "t3")
 				r.wantEffects("t1", "t2", "t3")
-				r.wantBroker(5, 5, 0)
+				r.wantDeliveredAckedReleased(5, 5, 0)
 				// TypeScript's test has the same ID.
 				if state := r.server.Lookup("orders", "0@349b5e966bf52f9df5ee665d77df0efe").State; state != warifu.StateCompleted {
-					r.Errorf("the qualified ID is %s", state)
+					r.Errorf("the ID qualified by its stamp is %s, want it completed", state)
 				}
 			})
 		})
 	}
 }
 
-func TestReusedPositionOutlivesTheEarlierRecord(t *testing.T) {
-	run(t, func(r *rig) {
+func TestReusedPositionStaysADuplicateAfterTheFirstRecordExpires(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = offsetID
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
 		r.start()
-		r.deliverAt("", "t1")
+		r.deliverAtOffsetZero("", "t1")
 		elapse(100 * time.Minute)
-		r.deliverAt("", "t2")
+		r.deliverAtOffsetZero("", "t2")
 		elapse(30 * time.Minute)
-		r.deliverAt("", "t2")
+		r.deliverAtOffsetZero("", "t2")
 		r.wantEffects("t1", "t2")
 	})
 }
 
-func TestPositionsThatAReleaseStoredStayValid(t *testing.T) {
+func TestPositionsStoredByAnEarlierReleaseStayValid(t *testing.T) {
 	t.Parallel()
 	for _, digests := range [][]warifu.Digest{nil, {digest.Raw([]byte("old"))}} {
 		t.Run(fmt.Sprint(len(digests)), func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				if _, err := r.client.Record(r.Context(), warifu.Event{Consumer: "orders", ID: "0", Digests: digests}, warifu.Completion{}); err != nil {
 					r.Fatal(err)
 				}
@@ -105,49 +106,49 @@ func TestPositionsThatAReleaseStoredStayValid(t *testing.T) {
 					r.cfg.Digests = noDigests
 				}
 				r.start()
-				r.deliverAt("old", "t1")
+				r.deliverAtOffsetZero("old", "t1")
 				r.wantEffects()
 				if digests != nil {
-					r.deliverAt("new", "t2")
+					r.deliverAtOffsetZero("new", "t2")
 					r.wantEffects("t2")
 				}
-				r.wantDeadLetters(0)
+				r.wantDeadLetterCount(0)
 			})
 		})
 	}
 }
 
 func TestChangedDigestIsNoReusedPosition(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = offsetID
 		r.cfg.Digests = func(*consumer.Message) ([]warifu.Digest, error) {
 			return []warifu.Digest{digest.Raw([]byte(time.Now().String()))}, nil
 		}
 		r.start()
-		r.deliverAt("", "t1", "t1")
+		r.deliverAtOffsetZero("", "t1", "t1")
 		r.wantEffects("t1")
 	})
 }
 
 func TestProducerIDFromTheRawMessageIsNoPosition(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(entry).time[:1], nil }
 		r.start()
-		r.deliverAt("same", "t1", "t2")
-		r.deliverAt("other", "t3")
+		r.deliverAtOffsetZero("same", "t1", "t2")
+		r.deliverAtOffsetZero("other", "t3")
 		r.wantEffects("t1")
-		r.wantBroker(3, 3, 0, consumer.ReasonMismatch)
+		r.wantDeliveredAckedReleased(3, 3, 0, consumer.ReasonMismatch)
 	})
 }
 
 func TestReusedPositionKeepsItsIDWhenParked(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = offsetID
-		r.failing("t2", 10*time.Minute, warifu.Retryable(context.DeadlineExceeded))
+		r.failHandlerFor("t2", 10*time.Minute, warifu.Retryable(context.DeadlineExceeded))
 		r.start()
-		r.deliverAt("", "t1", "t2", "t3")
+		r.deliverAtOffsetZero("", "t1", "t2", "t3")
 		elapse(time.Hour)
-		r.deliverAt("", "t2")
+		r.deliverAtOffsetZero("", "t2")
 		r.wantEffects("t1", "t2", "t3")
 		if r.consumer.Stats().Parked == 0 {
 			r.Error("nothing was parked")
@@ -155,8 +156,8 @@ func TestReusedPositionKeepsItsIDWhenParked(t *testing.T) {
 	})
 }
 
-func TestReusedPositionInAnInbox(t *testing.T) {
-	run(t, func(r *rig) {
+func TestInboxTreatsAReusedPositionAsANewEvent(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		must := func(_ any, err error) {
 			r.Helper()
 			if err != nil {
@@ -177,38 +178,38 @@ func TestReusedPositionInAnInbox(t *testing.T) {
 			return r.handle(ctx, m, warifu.Grant{})
 		})
 		r.start()
-		r.deliverAt("", "t1", "t2", "t1")
+		r.deliverAtOffsetZero("", "t1", "t2", "t1")
 		must(db.Exec("DELETE FROM warifu_inbox WHERE event_id = '0'")) // as the sweep would
-		r.deliverAt("", "t2")
-		if r.wantBroker(4, 4, 0); !slices.Equal(r.ordered(), []string{"t1", "t2"}) {
-			r.Errorf("effects = %v", r.ordered())
+		r.deliverAtOffsetZero("", "t2")
+		if r.wantDeliveredAckedReleased(4, 4, 0); !slices.Equal(r.effectsInOrder(), []string{"t1", "t2"}) {
+			r.Errorf("effects = %v, want t1, t2", r.effectsInOrder())
 		}
 	})
 }
 
-func TestReplayRunsAReusedPositionThatAReleaseDeadLettered(t *testing.T) {
+func TestReplayRunsAReusedPositionThatWasDeadLetteredAsAMismatch(t *testing.T) {
 	t.Parallel()
 	for _, order := range []string{"replay first", "source first"} {
 		t.Run(order, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.ID, r.broker.settings.Replay = offsetID, true
 				r.start()
-				r.deliverAt("old", "t1")
+				r.deliverAtOffsetZero("old", "t1")
 				if order == "source first" {
-					r.deliverAt("new", "t2")
+					r.deliverAtOffsetZero("new", "t2")
 				}
 				header := fmt.Sprintf("id=0&digest=%x.%s&time=", digest.Raw([]byte("new")).Value, digest.Raw(nil).Scheme)
 				for i := range 2 { // a copy and its duplicate
 					r.broker.update(func(s *brokerState) {
-						s.dead = append(s.dead, consumer.Message{ID: "t2", Body: []byte("new"), Raw: entry{7 + i, fmt.Sprint("copy", i)},
+						s.dead = append(s.dead, consumer.Message{ID: "t2", Body: []byte("new"), Raw: logEntry{7 + i, fmt.Sprint("copy", i)},
 							Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonMismatch), consumer.HeaderIdentity: header}})
 					})
 				}
 				if result, err := r.consumer.Replay(r.Context(), consumer.ReplayOptions{}); err != nil || result.Replayed != 2 {
-					r.Errorf("%+v, %v", result, err)
+					r.Errorf("Replay = %+v, %v; want 2 replayed", result, err)
 				}
 				r.wantEffects("t1", "t2")
-				r.deliverAt("new", "t2") // the group is reset
+				r.deliverAtOffsetZero("new", "t2") // redelivered after the consumer group is reset
 				r.wantEffects("t1", "t2")
 			})
 		})
@@ -216,17 +217,17 @@ func TestReplayRunsAReusedPositionThatAReleaseDeadLettered(t *testing.T) {
 }
 
 func TestReusedPositionInheritsNoRetrySchedule(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		revoked := make(chan struct{})
 		r.cfg.ID, r.cfg.Concurrency, r.broker.revoked = offsetID, 1, revoked
-		r.failing("t1", time.Hour, warifu.Retryable(context.DeadlineExceeded))
+		r.failHandlerFor("t1", time.Hour, warifu.Retryable(context.DeadlineExceeded))
 		r.start()
-		r.deliverAt("", "t1")
+		r.deliverAtOffsetZero("", "t1")
 		elapse(10 * time.Minute)
 		r.broker.update(func(s *brokerState) { s.revoked = nil })
 		close(revoked)
 		elapse(time.Millisecond)
-		r.broker.source <- consumer.Message{ID: "t2", Raw: entry{0, "t2"}}
+		r.broker.source <- consumer.Message{ID: "t2", Raw: logEntry{0, "t2"}}
 		elapse(100 * time.Millisecond)
 		r.wantEffects("t2")
 	})

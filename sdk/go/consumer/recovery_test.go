@@ -12,8 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// recovering selects a lookup that behaves as the message's ID says.
-func (r *rig) recovering() {
+// useRecoveryLookup resolves events in doubt with a lookup that acts on the message's ID. It finds
+// an effect only for "charged".
+func (r *loopTest) useRecoveryLookup() {
 	r.cfg.HandlerTimeout = time.Second
 	r.cfg.Handler = consumer.Service(r.client, r.handle, consumer.WithRecovery(10*time.Second,
 		func(ctx context.Context, m *consumer.Message, _ warifu.Doubt) (warifu.Completion, bool, error) {
@@ -28,10 +29,10 @@ func (r *rig) recovering() {
 }
 
 func TestRecoveryParksOnlyFailedLookups(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.recovering()
-		r.crash(1, "charged", "uncharged", "panics", "hangs")
+		r.useRecoveryLookup()
+		r.simulateCrashes(1, "charged", "uncharged", "panics", "hangs")
 		r.send("charged", "uncharged", "panics", "hangs")
 		r.start()
 		elapse(8 * time.Second)
@@ -39,40 +40,41 @@ func TestRecoveryParksOnlyFailedLookups(t *testing.T) {
 		elapse(20 * time.Second)
 		r.wantEffects("uncharged")
 		if s := r.consumer.Stats(); s.Parked != 2 || s.Duplicates != 1 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want 2 parked (the failed lookups) and 1 duplicate", s)
 		}
 	})
 }
 
+// Both events have crashed three workers. The lookup completes one, and the other is parked.
 func TestRecoveryDetectsCrashLoops(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.recovering()
+		r.useRecoveryLookup()
 		for _, id := range []string{"charged", "kills"} {
 			for range 2 {
 				r.claimElsewhere(id)
 				r.server.ResolveRetry("orders", id)
 			}
 			marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id)))
-			r.crash(1, id, marker)
+			r.simulateCrashes(1, id, marker)
 			r.send(id)
 			defer func() {
 				if got := r.server.Lookup("orders", marker).State; got != warifu.StateReleased {
-					r.Errorf("the marker of %s is %s", id, got)
+					r.Errorf("the crash marker of %s is %s, want it released", id, got)
 				}
 			}()
 		}
 		r.start()
 		elapse(30 * time.Second)
 		if s := r.consumer.Stats(); s.Parked != 1 || s.Duplicates != 1 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want 1 parked and 1 duplicate", s)
 		}
 	})
 }
 
-func TestRecoveryNeedsHold(t *testing.T) {
-	run(t, func(r *rig) {
-		r.recovering()
+func TestRecoveryWithoutTheHoldPolicyIsAConfigError(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useRecoveryLookup()
 		r.send("a")
 		r.start()
 		elapse(time.Second)

@@ -10,18 +10,19 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-func (r *rig) wantReplay(opts consumer.ReplayOptions, want consumer.ReplayResult) {
+func (r *loopTest) wantReplay(opts consumer.ReplayOptions, want consumer.ReplayResult) {
 	r.Helper()
 	if got, err := r.consumer.Replay(r.Context(), opts); got != want || err != nil {
 		r.Fatalf("Replay(%+v) = %+v, %v; want %+v", opts, got, err, want)
 	}
 }
 
-func TestReplay(t *testing.T) {
-	run(t, func(r *rig) {
+// All 31 dead letters fail again while the handler is down. Later replays select by reason and limit.
+func TestReplayRunsTheSelectedDeadLettersAndKeepsTheRest(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay, r.cfg.MaxPause = true, -1
-		r.failing("e", 2*time.Minute, warifu.Retryable(errHandler))
-		r.send(append(numbered("e", 30), "")...)
+		r.failHandlerFor("e", 2*time.Minute, warifu.Retryable(errHandler))
+		r.send(append(numberedIDs("e", 30), "")...)
 		r.start()
 		elapse(time.Minute)
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Failed: 31})
@@ -29,32 +30,33 @@ func TestReplay(t *testing.T) {
 		failed := []consumer.Reason{consumer.ReasonHandlerFailed}
 		r.wantReplay(consumer.ReplayOptions{Reasons: failed, Limit: 10}, consumer.ReplayResult{Replayed: 10, Kept: 1})
 		r.wantReplay(consumer.ReplayOptions{Reasons: failed}, consumer.ReplayResult{Replayed: 20, Kept: 1})
-		r.wantEffects(numbered("e", 30)...)
-		r.wantDead(consumer.ReasonNoID)
+		r.wantEffects(numberedIDs("e", 30)...)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonNoID)
 	})
 }
 
 func TestInterruptedReplayLosesNothing(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay = true
-		r.before = func(context.Context, *consumer.Message) error { time.Sleep(time.Second); return nil }
-		for _, id := range numbered("e", 10) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(time.Second); return nil }
+		for _, id := range numberedIDs("e", 10) {
 			r.broker.dead = append(r.broker.dead, consumer.Message{ID: id, Key: "k", Headers: forgedHeaders()})
 		}
 		r.start()
 		ctx, cancel := context.WithTimeout(r.Context(), 2500*time.Millisecond)
 		defer cancel()
 		if got, err := r.consumer.Replay(ctx, consumer.ReplayOptions{}); got.Replayed != 3 || !errors.Is(err, context.DeadlineExceeded) {
-			r.Errorf("%+v, %v", got, err)
+			r.Errorf("Replay = %+v, %v; want 3 replayed and DeadlineExceeded", got, err)
 		}
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 7})
-		r.wantEffects(numbered("e", 10)...)
+		r.wantEffects(numberedIDs("e", 10)...)
 	})
 }
 
+// A dead letter near the delivery limit is first put back as a new copy, so that it cannot be lost.
 func TestReplayRestartsTheDeliveryCount(t *testing.T) {
-	run(t, func(r *rig) {
-		r.broker.settings.Replay, r.broker.limit, r.broker.dead = true, 5, []consumer.Message{{ID: "a", Raw: 3}}
+	runLoopTest(t, func(r *loopTest) {
+		r.broker.settings.Replay, r.broker.deliveryLimit, r.broker.dead = true, 5, []consumer.Message{{ID: "a", Raw: 3}}
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Kept: 1})
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
@@ -63,14 +65,14 @@ func TestReplayRestartsTheDeliveryCount(t *testing.T) {
 
 func TestReplayKeepsABrokerAssignedID(t *testing.T) {
 	for name, c := range map[string]struct {
-		room int
-		want consumer.ReplayResult
+		headerBytesMax int
+		want           consumer.ReplayResult
 	}{"in the header": {0, consumer.ReplayResult{Parked: 1}}, "lost": {1, consumer.ReplayResult{Failed: 1}}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.useSequence()
-				r.broker.settings.Replay, r.broker.headerRoom, r.cfg.MaxAttempts = true, c.room, 1
-				r.failing("", time.Second, errHandler)
+			runLoopTest(t, func(r *loopTest) {
+				r.useBrokerAssignedIDs()
+				r.broker.settings.Replay, r.broker.headerBytesMax, r.cfg.MaxAttempts = true, c.headerBytesMax, 1
+				r.failHandlerFor("", time.Second, errHandler)
 				r.broker.source <- consumer.Message{ID: "a", Raw: "1"}
 				r.start()
 				elapse(time.Minute)
@@ -82,7 +84,7 @@ func TestReplayKeepsABrokerAssignedID(t *testing.T) {
 }
 
 func TestReplayNeverRunsACopyThatLostItsID(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
 		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{{ID: "a", Raw: "2"}}
 		r.start()
@@ -95,10 +97,10 @@ func TestReplayNeverRunsACopyThatLostItsID(t *testing.T) {
 }
 
 func TestReplayNeedsAnAdapterThatSupportsIt(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.start()
 		if _, err := r.consumer.Replay(r.Context(), consumer.ReplayOptions{}); !errors.Is(err, consumer.ErrConfig) {
-			r.Error(err)
+			r.Errorf("Replay = %v, want ErrConfig", err)
 		}
 	})
 }

@@ -12,14 +12,15 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// markedHandler refuses the events whose IDs start with "old", as a server with a provisional mark does.
-type markedHandler struct {
+// restoreMarkHandler refuses the events whose IDs start with "old". A server does that after it may
+// have lost records, until an operator confirms or withdraws its provisional restore mark.
+type restoreMarkHandler struct {
 	consumer.Handler
 	withdrawn atomic.Bool
 	refusals  atomic.Int64
 }
 
-func (h *markedHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+func (h *restoreMarkHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 	if h.withdrawn.Load() || !strings.HasPrefix(e.ID, "old") {
 		return h.Handler.Handle(ctx, e, m)
 	}
@@ -28,16 +29,16 @@ func (h *markedHandler) Handle(ctx context.Context, e warifu.Event, m *consumer.
 }
 
 func TestEventsWaitForAProvisionalMarkWhileLaterOnesRun(t *testing.T) {
-	old := numbered("old", 20) // more than the concurrency
+	old := numberedIDs("old", 20) // more than the concurrency
 	for name, c := range map[string]struct {
 		key        string
 		headerRoom int
 		parked     int64
 	}{"parked": {parked: 20}, "ordered": {key: "k"}, "too large to park": {headerRoom: 40}} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				created, mark := time.Now(), &markedHandler{Handler: r.cfg.Handler}
-				r.cfg.Handler, r.broker.headerRoom = mark, c.headerRoom
+			runLoopTest(t, func(r *loopTest) {
+				created, mark := time.Now(), &restoreMarkHandler{Handler: r.cfg.Handler}
+				r.cfg.Handler, r.broker.headerBytesMax = mark, c.headerRoom
 				r.cfg.Time = func(*consumer.Message) (time.Time, error) { return created, nil }
 				r.sendKeyed(c.key, old...)
 				r.send("new")
@@ -45,29 +46,30 @@ func TestEventsWaitForAProvisionalMarkWhileLaterOnesRun(t *testing.T) {
 				elapse(time.Second)
 				r.wantEffects("new")
 				elapse(3 * time.Minute)
-				if s, lines := r.consumer.Stats(), r.logged("WARN", "old0000", "message "); s.Parked != c.parked || mark.refusals.Load() > 7*20 || lines == 0 {
-					r.Errorf("%d refusals, %d log lines, %+v", mark.refusals.Load(), lines, s)
+				if s, lines := r.consumer.Stats(), r.countLogLines("WARN", "old0000", "message "); s.Parked != c.parked || mark.refusals.Load() > 7*20 || lines == 0 {
+					r.Errorf("%d refusals, %d log lines, stats %+v; want at most 7 for each event, a warning and %d parked", mark.refusals.Load(), lines, s, c.parked)
 				}
 				mark.withdrawn.Store(true)
 				elapse(time.Minute)
 				r.wantEffects(append([]string{"new"}, old...)...)
-				r.wantDead()
-				if c.key != "" && !slices.IsSorted(r.ordered()) {
-					r.Errorf("the order is %v", r.ordered())
+				r.wantAllAckedWithDeadLetters()
+				if c.key != "" && !slices.IsSorted(r.effectsInOrder()) {
+					r.Errorf("the order is %v, want it sorted", r.effectsInOrder())
 				}
 			})
 		})
 	}
 }
 
-func TestMarkPausesAConsumerWithoutEventTimes(t *testing.T) {
-	run(t, func(r *rig) {
-		r.cfg.Handler = &markedHandler{Handler: r.cfg.Handler}
-		r.send(numbered("old", 40)...)
+// Without event times, the server would refuse every new event, so parking would not help.
+func TestRestoreMarkPausesAConsumerWithoutEventTimes(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.cfg.Handler = &restoreMarkHandler{Handler: r.cfg.Handler}
+		r.send(numberedIDs("old", 40)...)
 		r.start()
 		elapse(time.Minute)
 		if s := r.consumer.Stats(); s.Parked != 0 || s.Paused == 0 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want messages paused and none parked", s)
 		}
 	})
 }

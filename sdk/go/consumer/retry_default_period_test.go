@@ -12,7 +12,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-func TestOneMessageOutlastsAnOutage(t *testing.T) {
+func TestDefaultRetryPeriodCarriesAMessageThroughAnOutage(t *testing.T) {
 	for name, c := range map[string]struct {
 		err            error
 		outage, within time.Duration
@@ -23,21 +23,22 @@ func TestOneMessageOutlastsAnOutage(t *testing.T) {
 		"long, unknown outcome":  {errHandler, 30 * time.Minute, 61 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.failing("", c.outage, c.err)
+			runLoopTest(t, func(r *loopTest) {
+				r.failHandlerFor("", c.outage, c.err)
 				r.send("a")
 				r.start()
 				elapse(c.within)
 				r.wantEffects("a")
-				r.wantDead()
+				r.wantAllAckedWithDeadLetters()
 			})
 		})
 	}
 }
 
+// A plain error leaves the outcome unknown, so the loop makes only five runs in the hour's period.
 func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
-		r.broker.limit = 20
+	runLoopTest(t, func(r *loopTest) {
+		r.broker.deliveryLimit = 20
 		failures := r.failureTimes(errHandler)
 		r.send("a")
 		for range 7 { // restarts neither add runs nor look like crashes
@@ -47,7 +48,7 @@ func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
 				r.Fatal(err)
 			}
 		}
-		r.wantDeadLetters(1)
+		r.wantDeadLetterCount(1)
 		got := failures()
 		for i := range got {
 			got[i] = got[i].Round(time.Second)
@@ -55,7 +56,7 @@ func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
 		if want := []time.Duration{0, 56 * time.Second, 225 * time.Second, 15 * time.Minute, time.Hour}; !slices.Equal(got, want) {
 			r.Errorf("runs at %v, want %v", got, want)
 		}
-		if r.logged("runs alone") > 0 {
+		if r.countLogLines("runs alone") > 0 {
 			r.Error("a failure counted as a crash")
 		}
 	})

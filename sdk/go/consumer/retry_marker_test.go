@@ -14,7 +14,7 @@ import (
 )
 
 // useInbox replaces the service handler by an inbox on SQLite.
-func (r *rig) useInbox() {
+func (r *loopTest) useInbox() {
 	must := func(_ any, err error) {
 		r.Helper()
 		if err != nil {
@@ -35,12 +35,14 @@ func (r *rig) useInbox() {
 	})
 }
 
+// An ordered message is never parked, so no header can carry its retry schedule. The loop stores the
+// schedule in retry markers, which the next worker reads.
 func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 	const period = 12 * time.Minute
 	for name, c := range map[string]struct {
 		err           error
-		inbox, costly bool
-		lifetime      time.Duration
+		inbox, costly bool          // costly: a run may have had an effect, so there are only five
+		lifetime      time.Duration // of each worker
 		deploysMax    int
 	}{
 		"no effect":           {err: warifu.Retryable(errHandler), lifetime: 3 * time.Minute, deploysMax: 6},
@@ -50,12 +52,12 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 		"short-lived workers": {err: warifu.Retryable(errHandler), lifetime: 20 * time.Second, deploysMax: 72},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				if c.inbox {
 					r.useInbox()
 				}
-				r.cfg.RetryPeriod, r.broker.limit = period, 200
-				r.failing("", forever, c.err)
+				r.cfg.RetryPeriod, r.broker.deliveryLimit = period, 200
+				r.failHandlerFor("", forever, c.err)
 				r.sendKeyed("k", "a")
 				deploys := 0
 				for ; deploys <= c.deploysMax && len(r.broker.state().dead) == 0; deploys++ {
@@ -65,10 +67,10 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 					}
 				}
 				if deploys < int(period/c.lifetime) || deploys > c.deploysMax {
-					r.Errorf("the dead letter took %d deploys", deploys)
+					r.Errorf("the dead letter took %d deploys, want %d to %d", deploys, int(period/c.lifetime), c.deploysMax)
 				}
-				if runs := r.logged("handler failed") + 1; c.costly && runs != 5 || r.logged("runs alone") > 0 {
-					r.Errorf("%d runs in %d deploys", runs, deploys)
+				if runs := r.countLogLines("handler failed") + 1; c.costly && runs != 5 || r.countLogLines("runs alone") > 0 {
+					r.Errorf("%d runs in %d deploys, want 5 if costly, and none counted as a crash", runs, deploys)
 				}
 			})
 		})
@@ -76,9 +78,9 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 }
 
 func TestCleanDeploysDoNotLookLikeCrashes(t *testing.T) {
-	run(t, func(r *rig) {
-		r.cfg.MaxAttempts, r.broker.limit = 100, 100
-		r.failing("", forever, errHandler)
+	runLoopTest(t, func(r *loopTest) {
+		r.cfg.MaxAttempts, r.broker.deliveryLimit = 100, 100
+		r.failHandlerFor("", forever, errHandler)
 		r.send("a")
 		for range 5 {
 			r.start()
@@ -86,8 +88,8 @@ func TestCleanDeploysDoNotLookLikeCrashes(t *testing.T) {
 				r.Fatal(r.stop())
 			}
 		}
-		if r.logged("handler failed") < 5 || r.logged("runs alone") > 0 {
-			r.Errorf("log = %q", r.lines)
+		if r.countLogLines("handler failed") < 5 || r.countLogLines("runs alone") > 0 {
+			r.Errorf("log = %q, want at least 5 failures and no isolated run", r.logLines)
 		}
 	})
 }
@@ -103,11 +105,11 @@ func TestSettingThatTurnsThePeriodOffIsLogged(t *testing.T) {
 		"with RetryPeriod": {consumer.Config{RetryDelay: time.Second, RetryPeriod: time.Hour}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.RetryDelay, r.cfg.MaxPause, r.cfg.MaxAttempts, r.cfg.RetryPeriod = c.cfg.RetryDelay, c.cfg.MaxPause, c.cfg.MaxAttempts, c.cfg.RetryPeriod
 				r.start()
-				if elapse(time.Second); r.logged("WARN", "RetryPeriod") != c.warnings {
-					r.Errorf("log = %q", r.lines)
+				if elapse(time.Second); r.countLogLines("WARN", "RetryPeriod") != c.warnings {
+					r.Errorf("log = %q, want %d warnings about RetryPeriod", r.logLines, c.warnings)
 				}
 			})
 		})
@@ -115,22 +117,22 @@ func TestSettingThatTurnsThePeriodOffIsLogged(t *testing.T) {
 }
 
 func TestFailedRetryMarkerIsLogged(t *testing.T) {
-	run(t, func(r *rig) {
-		r.failing("", forever, errHandler)
+	runLoopTest(t, func(r *loopTest) {
+		r.failHandlerFor("", forever, errHandler)
 		r.sendKeyed("k", "a")
 		r.start()
 		elapse(time.Second)
 		defer r.server.StoreOutage().End()
-		if elapse(30 * time.Second); r.logged("retry marker was not recorded", "event_id=a") == 0 {
-			r.Errorf("log = %q", r.lines)
+		if elapse(30 * time.Second); r.countLogLines("retry marker was not recorded", "event_id=a") == 0 {
+			r.Errorf("log = %q, want a line about the unrecorded retry marker", r.logLines)
 		}
 	})
 }
 
 func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
-		r.cfg.RetryPeriod, r.broker.limit = 20*time.Minute, 100
-		r.failing("", 75*time.Minute, warifu.Retryable(errHandler))
+	runLoopTest(t, func(r *loopTest) {
+		r.cfg.RetryPeriod, r.broker.deliveryLimit = 20*time.Minute, 100
+		r.failHandlerFor("", 75*time.Minute, warifu.Retryable(errHandler))
 		r.sendKeyed("k", "a")
 		r.start()
 		if elapse(3 * time.Minute); r.stop() != nil {

@@ -12,12 +12,12 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// failureTimes makes every run fail, and returns a function that lists when, since now.
-func (r *rig) failureTimes(err error) func() []time.Duration {
+// failureTimes makes every run fail. The returned function lists the runs' times, counted from now.
+func (r *loopTest) failureTimes(err error) func() []time.Duration {
 	var mu sync.Mutex
 	var times []time.Duration
 	start := time.Now()
-	r.before = func(context.Context, *consumer.Message) error {
+	r.beforeEffect = func(context.Context, *consumer.Message) error {
 		mu.Lock()
 		defer mu.Unlock()
 		times = append(times, time.Since(start))
@@ -32,29 +32,29 @@ func (r *rig) failureTimes(err error) func() []time.Duration {
 
 func TestRetriesEndWithThePeriod(t *testing.T) {
 	const period = 10 * time.Minute
-	for name, setUp := range map[string]func(*rig){
-		"parked":            func(r *rig) { r.send("a") },
-		"ordered":           func(r *rig) { r.sendKeyed("k", "a") },
-		"too large to park": func(r *rig) { r.broker.headerRoom = 40; r.send("a") },
-		"window is shorter": func(r *rig) {
+	for name, setUp := range map[string]func(*loopTest){
+		"parked":            func(r *loopTest) { r.send("a") },
+		"ordered":           func(r *loopTest) { r.sendKeyed("k", "a") },
+		"too large to park": func(r *loopTest) { r.broker.headerBytesMax = 40; r.send("a") },
+		"window is shorter": func(r *loopTest) {
 			r.cfg.RetryPeriod = 0
 			r.server.Consumer("orders", warifutest.Policy{Window: period})
 			r.send("a")
 		},
-		"with other options": func(r *rig) { r.cfg.MaxAttempts, r.cfg.RetryDelay = 2, time.Second; r.send("a") },
+		"with other options": func(r *loopTest) { r.cfg.MaxAttempts, r.cfg.RetryDelay = 2, time.Second; r.send("a") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.RetryPeriod = period
 				failures := r.failureTimes(warifu.Retryable(errHandler))
 				setUp(r)
 				r.start()
 				elapse(period - time.Second)
-				r.wantDeadLetters(0)
+				r.wantDeadLetterCount(0)
 				elapse(2 * time.Second)
-				r.wantDead(consumer.ReasonHandlerFailed)
+				r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
 				if n := len(failures()); n < 12 || n > 30 {
-					r.Errorf("runs at %v", failures())
+					r.Errorf("runs at %v, want 12 to 30", failures())
 				}
 			})
 		})
@@ -68,26 +68,26 @@ func TestRetrySettingsWithoutAPeriodCountAttempts(t *testing.T) {
 		"MaxPause":    func(c *consumer.Config) { c.MaxPause = time.Hour },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				set(&r.cfg)
-				r.failing("", forever, warifu.Retryable(errHandler))
+				r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 				r.send("a")
 				r.start()
 				elapse(16 * time.Second)
-				r.wantBroker(1, 1, 0, consumer.ReasonHandlerFailed)
+				r.wantDeliveredAckedReleased(1, 1, 0, consumer.ReasonHandlerFailed)
 			})
 		})
 	}
 }
 
-func TestLongWaitReleasesTheSourceMessage(t *testing.T) {
-	run(t, func(r *rig) {
-		r.failing("", forever, warifu.Retryable(errHandler))
+func TestLongRetryDelayParksAndAcknowledgesTheMessage(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.send("a")
 		r.start()
 		elapse(time.Minute)
 		if s := r.consumer.Stats(); s.Parked != 1 || r.broker.state().acked == 0 {
-			r.Errorf("%+v", s)
+			r.Errorf("stats = %+v, want 1 parked, with its source message acknowledged", s)
 		}
 	})
 }
@@ -95,17 +95,17 @@ func TestLongWaitReleasesTheSourceMessage(t *testing.T) {
 func TestOrderedMessageWaitsInPlace(t *testing.T) {
 	for name, key := range map[string]string{"order key": "k", "one slot": ""} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				if key == "" {
 					r.cfg.Concurrency = 1
 				}
-				r.failing("a", 5*time.Minute, warifu.Retryable(errHandler))
+				r.failHandlerFor("a", 5*time.Minute, warifu.Retryable(errHandler))
 				r.sendKeyed(key, "a", "b")
 				r.start()
 				elapse(7 * time.Minute)
-				r.wantBroker(2, 2, 0)
-				if got := r.ordered(); !slices.Equal(got, []string{"a", "b"}) {
-					r.Errorf("order = %v", got)
+				r.wantDeliveredAckedReleased(2, 2, 0)
+				if got := r.effectsInOrder(); !slices.Equal(got, []string{"a", "b"}) {
+					r.Errorf("order = %v, want a, b", got)
 				}
 			})
 		})
@@ -114,9 +114,9 @@ func TestOrderedMessageWaitsInPlace(t *testing.T) {
 
 // RabbitMQ takes a held message back after half of the default period.
 func TestPeriodContinuesAfterTheBrokerTakesAMessageBack(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 10 * time.Minute
-		r.failing("", forever, warifu.Retryable(errHandler))
+		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.start()
 		for range 3 {
 			revoked := make(chan struct{})
@@ -125,41 +125,41 @@ func TestPeriodContinuesAfterTheBrokerTakesAMessageBack(t *testing.T) {
 			elapse(4 * time.Minute)
 			close(revoked)
 		}
-		r.wantDeadLetters(1)
+		r.wantDeadLetterCount(1)
 	})
 }
 
 func TestParkedFailuresAreNoOutage(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 10 * time.Minute
-		r.failing("poison", forever, warifu.Retryable(errHandler))
-		r.send(numbered("poison", 4)...)
+		r.failHandlerFor("poison", forever, warifu.Retryable(errHandler))
+		r.send(numberedIDs("poison", 4)...)
 		r.start()
 		elapse(16 * time.Minute) // the pause for four events, and then the period
-		r.wantDead(poisoned(4)...)
-		if got := r.logged("paused until"); got != 1 {
-			r.Errorf("%d pauses", got)
+		r.wantAllAckedWithDeadLetters(handlerFailedReasons(4)...)
+		if got := r.countLogLines("paused until"); got != 1 {
+			r.Errorf("%d pauses, want only the first", got)
 		}
 	})
 }
 
 func TestTimeoutsAreLimitedByMaxAttempts(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod, r.cfg.HandlerTimeout = 10*time.Minute, time.Second
-		r.hanging(true)
+		r.makeHandlerHang(true)
 		r.send("hung")
 		r.start()
 		elapse(11 * time.Minute)
-		r.wantDead(consumer.ReasonHandlerFailed)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
 		if got := r.consumer.Stats().Failures; got != 5 {
-			r.Errorf("%d runs", got)
+			r.Errorf("%d runs, want 5", got)
 		}
 	})
 }
 
 func TestProducerCannotSetTheRetryState(t *testing.T) {
-	run(t, func(r *rig) {
-		r.failing("", 3*time.Second, warifu.Retryable(errHandler))
+	runLoopTest(t, func(r *loopTest) {
+		r.failHandlerFor("", 3*time.Second, warifu.Retryable(errHandler))
 		r.broker.source <- consumer.Message{ID: "a", Headers: map[string]string{
 			consumer.HeaderIdentity: "id=a&retry=1.1.9.9.1&due=1", consumer.HeaderRetryAt: "1",
 		}}
@@ -169,10 +169,10 @@ func TestProducerCannotSetTheRetryState(t *testing.T) {
 	})
 }
 
-func TestCrashSuspectRunsAgainAfterThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
+func TestEventThatCrashedThreeTimesRunsAgainAfterThePeriod(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 10 * time.Minute
-		r.crash(3, "a")
+		r.simulateCrashes(3, "a")
 		r.send("a")
 		r.start()
 		elapse(9 * time.Minute)
@@ -183,14 +183,14 @@ func TestCrashSuspectRunsAgainAfterThePeriod(t *testing.T) {
 }
 
 func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
-	for name, gap := range map[string]func(*rig){
-		"no worker":   func(r *rig) { _ = r.stop(); elapse(5 * time.Minute); r.start() },
-		"Warifu down": func(r *rig) { defer r.server.StoreOutage().End(); elapse(5 * time.Minute) },
+	for name, gap := range map[string]func(*loopTest){
+		"no worker":   func(r *loopTest) { _ = r.stop(); elapse(5 * time.Minute); r.start() },
+		"Warifu down": func(r *loopTest) { defer r.server.StoreOutage().End(); elapse(5 * time.Minute) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.broker.limit, r.cfg.RetryPeriod = 20, 4*time.Minute
-				r.failing("", 7*time.Minute, warifu.Retryable(errHandler))
+			runLoopTest(t, func(r *loopTest) {
+				r.broker.deliveryLimit, r.cfg.RetryPeriod = 20, 4*time.Minute
+				r.failHandlerFor("", 7*time.Minute, warifu.Retryable(errHandler))
 				r.send("a")
 				r.start()
 				elapse(time.Minute)
@@ -203,9 +203,9 @@ func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
 }
 
 func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		const duplicates = 8
-		r.before = func(context.Context, *consumer.Message) error {
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
 			time.Sleep(20 * time.Second)
 			return warifu.Retryable(errHandler)
 		}
@@ -213,16 +213,16 @@ func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
 		r.send(slices.Repeat([]string{"a"}, duplicates)...)
 		r.start()
 		elapse(r.cfg.RetryPeriod)
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 		elapse(r.cfg.RetryPeriod + 2*time.Minute) // one duplicate's first run can come after the others' last
-		r.wantDeadLetters(duplicates)
+		r.wantDeadLetterCount(duplicates)
 	})
 }
 
 func TestDuplicatesDoNotUseUpThePeriodDuringAnOutage(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		start := time.Now()
-		r.before = func(_ context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
 			switch age := time.Since(start); {
 			case m.ID != "a" || age > 70*time.Minute:
 				return nil
@@ -236,9 +236,9 @@ func TestDuplicatesDoNotUseUpThePeriodDuringAnOutage(t *testing.T) {
 		r.send("a", "a")
 		r.start()
 		elapse(5 * time.Second)
-		r.send("b") // its success puts a at fault, so that the outage does not reset the schedule
+		r.send("b") // its success shows that a's failures are its own, so the outage does not reset the schedule
 		elapse(80 * time.Minute)
-		r.wantDeadLetters(0)
+		r.wantDeadLetterCount(0)
 		r.wantEffects("a", "b")
 	})
 }

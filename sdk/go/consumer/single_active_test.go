@@ -9,13 +9,16 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// With SingleActive, only the worker that holds a lease in Warifu fetches messages. The others stand by.
+
 type electedWorker struct {
 	*consumer.Consumer
 	link *warifutest.Link
 	stop func() error
 }
 
-func (r *rig) startElected() electedWorker {
+// startElected starts a worker that competes for the lease, on its own link to the server.
+func (r *loopTest) startElected() electedWorker {
 	link := r.server.NewLink()
 	client := link.Client()
 	r.cfg.Handler, r.cfg.SingleActive = consumer.Service(client, r.handle), &consumer.SingleActive{Client: client}
@@ -24,10 +27,10 @@ func (r *rig) startElected() electedWorker {
 	return electedWorker{r.consumer, link, r.stop}
 }
 
-func (r *rig) wantStandby(w electedWorker, want bool) {
+func (r *loopTest) wantStandby(w electedWorker, want bool) {
 	r.Helper()
 	if w.Stats().Standby != want || w.Health() != nil {
-		r.Fatalf("standby = %t, health = %v; log %q", !want, w.Health(), r.lines)
+		r.Fatalf("standby = %t, health = %v; want %t and healthy; log %q", w.Stats().Standby, w.Health(), want, r.logLines)
 	}
 }
 
@@ -37,19 +40,19 @@ func TestStandbyTakesOverSoonAfterACleanStop(t *testing.T) {
 		"strict":  {Hold: true, AttemptsMax: 1, DigestRequired: true, EventTimeRequired: true, Lease: 3 * time.Second, LeaseMax: 3 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.server.Consumer("orders", policy)
 				r.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now(), nil }
 				first, second := r.startElected(), r.startElected()
-				r.send(numbered("e", 20)...)
+				r.send(numberedIDs("e", 20)...)
 				elapse(6 * time.Minute)
 				r.wantStandby(first, false)
 				r.wantStandby(second, true)
-				r.before = func(context.Context, *consumer.Message) error { time.Sleep(20 * time.Second); return nil }
+				r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(20 * time.Second); return nil }
 				r.send("slow")
 				elapse(time.Second)
 				if err := first.stop(); err != nil || second.Stats().Received > 0 {
-					r.Fatalf("%v; the standby has received %d", err, second.Stats().Received)
+					r.Fatalf("stop = %v and the standby has received %d messages, want nil and 0", err, second.Stats().Received)
 				}
 				elapse(time.Second)
 				r.wantStandby(second, false)
@@ -62,8 +65,8 @@ func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
 	// Without a way to take messages back, the successor allows for a whole shutdown.
 	for order, takeover := range map[consumer.Order]time.Duration{consumer.OrderPerWorker: 0, consumer.OrderPerConnection: 29 * time.Second} {
 		t.Run(takeover.String(), func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.broker.settings.Order, r.broker.limit = order, 100
+			runLoopTest(t, func(r *loopTest) {
+				r.broker.settings.Order, r.broker.deliveryLimit = order, 100
 				first, second := r.startElected(), r.startElected()
 				cut := first.link.Unavailable(1 << 30)
 				r.sendKeyed("k", "a", "b", "c")
@@ -75,14 +78,14 @@ func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
 				r.wantStandby(first, true)
 				r.wantStandby(second, false)
 				r.wantEffects("a", "b", "c")
-				r.wantBroker(6, 3, 3)
+				r.wantDeliveredAckedReleased(6, 3, 3)
 			})
 		})
 	}
 }
 
 func TestNewStandbyWaitsForThePredecessorToo(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		first, second := r.startElected(), r.startElected()
 		first.link.Unavailable(1 << 30)
 		if elapse(14 * time.Second); second.stop() != nil {
@@ -96,23 +99,23 @@ func TestNewStandbyWaitsForThePredecessorToo(t *testing.T) {
 	})
 }
 
-// The lease has a client of its own here, so the worker keeps it while its claims fail.
+// The lease has a separate client here, so the worker keeps it while its claims fail.
 func TestWorkerThatCannotWorkResignsOnce(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		link := r.server.NewLink()
-		r.broker.limit = 100
+		r.broker.deliveryLimit = 100
 		r.cfg.Handler, r.cfg.SingleActive = consumer.Service(link.Client(), r.handle), &consumer.SingleActive{Client: r.client}
 		r.start()
 		elapse(time.Second)
 		link.Unavailable(1<<30, warifutest.CallClaim)
 		r.send("a")
 		elapse(10 * time.Minute)
-		r.wantBroker(2, 0, 1)
+		r.wantDeliveredAckedReleased(2, 0, 1)
 	})
 }
 
 func TestOnlyWorkerIsActiveAgainAfterAnOutage(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		only := r.startElected()
 		outage := r.server.StoreOutage()
 		elapse(time.Minute)
@@ -125,20 +128,20 @@ func TestOnlyWorkerIsActiveAgainAfterAnOutage(t *testing.T) {
 }
 
 func TestSingleActiveRefusesASetUpThatCannotWork(t *testing.T) {
-	for name, change := range map[string]func(*rig){
-		"no order":  func(r *rig) { r.broker.settings.Order = consumer.OrderNone },
-		"no client": func(r *rig) { r.cfg.SingleActive.Client = nil },
-		"fail open": func(r *rig) { r.server.Consumer("orders", warifutest.Policy{FailOpen: true}) },
+	for name, change := range map[string]func(*loopTest){
+		"no order":  func(r *loopTest) { r.broker.settings.Order = consumer.OrderNone },
+		"no client": func(r *loopTest) { r.cfg.SingleActive.Client = nil },
+		"fail open": func(r *loopTest) { r.server.Consumer("orders", warifutest.Policy{FailOpen: true}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				r.cfg.SingleActive = &consumer.SingleActive{Client: r.client}
 				change(r)
 				r.send("a")
 				r.start()
 				elapse(time.Second)
 				r.wantConfigError()
-				r.wantBroker(0, 0, 0)
+				r.wantDeliveredAckedReleased(0, 0, 0)
 			})
 		})
 	}
@@ -158,15 +161,15 @@ func TestOrderKeysWithoutSingleActiveCauseOneWarning(t *testing.T) {
 		"single active":   {order: consumer.OrderPerWorker, key: "k", single: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				if r.broker.settings.Order = c.order; c.single {
 					r.cfg.SingleActive = &consumer.SingleActive{Client: r.client}
 				}
 				r.sendKeyed(c.key, "a", "b")
 				r.start()
 				elapse(time.Second)
-				if r.wantEffects("a", "b"); r.logged("WARN") != c.warnings {
-					r.Errorf("log = %q", r.lines)
+				if r.wantEffects("a", "b"); r.countLogLines("WARN") != c.warnings {
+					r.Errorf("log = %q, want %d warnings", r.logLines, c.warnings)
 				}
 			})
 		})

@@ -28,6 +28,7 @@ func panicOn(err error) {
 	}
 }
 
+// configuredFunctions installs each user-supplied function of Config, so that it fails when down does.
 var configuredFunctions = map[string]func(c *consumer.Config, down func() error){
 	"ID": func(c *consumer.Config, down func() error) {
 		c.ID = func(m *consumer.Message) (string, error) { return m.ID, down() }
@@ -49,19 +50,19 @@ var configuredFunctions = map[string]func(c *consumer.Config, down func() error)
 func TestUnavailableFunctionPausesTheLoop(t *testing.T) {
 	for name, configure := range configuredFunctions {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				configure(&r.cfg, downFor(2*time.Minute))
-				r.sendKeyed("k", numbered("e", 150)...)
+				r.sendKeyed("k", numberedIDs("e", 150)...)
 				r.start()
 				elapse(time.Minute)
-				if s := r.consumer.Stats(); s.Received > 40 || s.Paused == 0 || r.logged("fetching paused") != 1 {
-					r.Errorf("%+v; log %q", s, r.lines)
+				if s := r.consumer.Stats(); s.Received > 40 || s.Paused == 0 || r.countLogLines("fetching paused") != 1 {
+					r.Errorf("stats %+v, log %q; want at most 40 received and one pause", s, r.logLines)
 				}
 				r.wantEffects()
 				elapse(70 * time.Second)
-				r.wantBroker(150, 150, 0)
-				if got := r.ordered(); !slices.Equal(got, numbered("e", 150)) {
-					r.Errorf("order = %v", got)
+				r.wantDeliveredAckedReleased(150, 150, 0)
+				if got := r.effectsInOrder(); !slices.Equal(got, numberedIDs("e", 150)) {
+					r.Errorf("order = %v, want the order sent", got)
 				}
 			})
 		})
@@ -69,7 +70,7 @@ func TestUnavailableFunctionPausesTheLoop(t *testing.T) {
 }
 
 func TestNoMessageOvertakesOneWhoseKeyIsUnavailable(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		down := downFor(time.Minute)
 		r.cfg.OrderKey = func(m *consumer.Message) string {
 			if m.ID == "a" {
@@ -80,14 +81,14 @@ func TestNoMessageOvertakesOneWhoseKeyIsUnavailable(t *testing.T) {
 		r.send("a", "b", "c")
 		r.start()
 		elapse(70 * time.Second)
-		if got := r.ordered(); !slices.Equal(got, []string{"a", "b", "c"}) {
-			r.Errorf("order = %v", got)
+		if got := r.effectsInOrder(); !slices.Equal(got, []string{"a", "b", "c"}) {
+			r.Errorf("order = %v, want a, b, c", got)
 		}
 	})
 }
 
 func TestFunctionUnavailableForOneMessageDelaysNoOthers(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.broker.pollTime = time.Second
 		r.cfg.ID = func(m *consumer.Message) (string, error) {
 			if m.ID == "unknown schema" {
@@ -98,18 +99,18 @@ func TestFunctionUnavailableForOneMessageDelaysNoOthers(t *testing.T) {
 		r.send("unknown schema")
 		r.start()
 		elapse(time.Minute)
-		r.send(numbered("e", 50)...)
+		r.send(numberedIDs("e", 50)...)
 		elapse(20 * time.Second)
-		r.wantEffects(numbered("e", 50)...)
-		r.wantDeadLetters(0)
+		r.wantEffects(numberedIDs("e", 50)...)
+		r.wantDeadLetterCount(0)
 	})
 }
 
 func TestRestartsWhileAFunctionIsUnavailableLoseNothing(t *testing.T) {
 	for name, configure := range configuredFunctions {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(r *rig) {
-				r.broker.limit = 3
+			runLoopTest(t, func(r *loopTest) {
+				r.broker.deliveryLimit = 3
 				configure(&r.cfg, downFor(time.Minute))
 				r.send("a", "b")
 				for range 8 {
@@ -120,16 +121,16 @@ func TestRestartsWhileAFunctionIsUnavailableLoseNothing(t *testing.T) {
 					}
 				}
 				r.wantEffects("a", "b")
-				r.wantDeadLetters(0)
+				r.wantDeadLetterCount(0)
 			})
 		})
 	}
 }
 
 func TestUnavailableLookupKeepsTheMessageInOrder(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
-		r.crash(1, "a")
+		r.simulateCrashes(1, "a")
 		down := downFor(2 * time.Minute)
 		r.cfg.Handler = consumer.Service(r.client, r.handle, consumer.WithRecovery(0,
 			func(context.Context, *consumer.Message, warifu.Doubt) (warifu.Completion, bool, error) {
@@ -138,9 +139,9 @@ func TestUnavailableLookupKeepsTheMessageInOrder(t *testing.T) {
 		r.sendKeyed("k", "a", "b")
 		r.start()
 		elapse(190 * time.Second)
-		r.wantBroker(2, 2, 0)
-		if got := r.ordered(); !slices.Equal(got, []string{"a", "b"}) {
-			r.Errorf("order = %v", got)
+		r.wantDeliveredAckedReleased(2, 2, 0)
+		if got := r.effectsInOrder(); !slices.Equal(got, []string{"a", "b"}) {
+			r.Errorf("order = %v, want a, b", got)
 		}
 	})
 }
@@ -149,7 +150,7 @@ func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
 	for name, configure := range configuredFunctions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runInstance(t, warifutest.Policy{}, func(f *instance) {
+			runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 				c := consumer.Config{ID: f.cfg.ID}
 				configure(&c, downFor(forever))
 				f.cfg.ID, f.cfg.Digests, f.cfg.Time, f.cfg.Skip, f.cfg.OrderKey = c.ID, c.Digests, c.Time, c.Skip, c.OrderKey
@@ -162,7 +163,7 @@ func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
 
 // An earlier delivery may have run under the original's sequence number, which the copy has lost.
 func TestCopyParkedWithoutItsBrokerAssignedIDDoesNotRun(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
 		r.broker.parking <- consumer.Message{ID: "a", Raw: "sequence of the copy", Headers: map[string]string{
 			consumer.HeaderReason: string(consumer.ReasonDeliveryLimit), consumer.HeaderIdentity: "id=&due=1", consumer.HeaderRetryAt: "1",
@@ -170,6 +171,6 @@ func TestCopyParkedWithoutItsBrokerAssignedIDDoesNotRun(t *testing.T) {
 		r.start()
 		elapse(time.Second)
 		r.wantEffects()
-		r.wantDead(consumer.ReasonNoID)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonNoID)
 	})
 }

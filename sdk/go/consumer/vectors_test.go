@@ -45,13 +45,13 @@ func readWorkerVectors(t *testing.T) (v workerVectors) {
 	decoder := json.NewDecoder(bytes.NewReader(readFile(t, vectorsDir+"/worker.json")))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&v); err != nil || v.Format != 1 {
-		t.Fatalf("format %d: %v", v.Format, err)
+		t.Fatalf("vectors have format %d and error %v, want format 1", v.Format, err)
 	}
 	return v
 }
 
-func TestStartupWarnings(t *testing.T) {
-	run(t, func(r *rig) {
+func TestStartupWarningsMatchTheSharedVectors(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Minute, Retention: time.Hour})
 		for _, c := range readWorkerVectors(r.T).Startup {
 			r.broker.settings = consumer.Settings{Window: time.Duration(c.BrokerWindowMs) * time.Millisecond}
@@ -65,24 +65,24 @@ func TestStartupWarnings(t *testing.T) {
 			}
 			warnings, err := loop.Check(r.Context())
 			if err != nil || !slices.EqualFunc(warnings, c.Warnings, func(w consumer.Warning, code string) bool { return w.Code == code }) {
-				r.Errorf("%+v: %v, %v", c, warnings, err)
+				r.Errorf("case %+v: Check = %v, %v; want its warning codes", c, warnings, err)
 			}
 		}
 	})
 }
 
-func TestWorkerLogLines(t *testing.T) {
+func TestEachFaultLogsTheLineInTheSharedVectors(t *testing.T) {
 	const slow = 40 * time.Second
 	slowHandler := func(context.Context, *consumer.Message) error { time.Sleep(slow); return nil }
 	for _, c := range readWorkerVectors(t).Logs {
 		t.Run(c.Fault, func(t *testing.T) {
-			run(t, func(r *rig) {
+			runLoopTest(t, func(r *loopTest) {
 				m := consumer.Message{ID: "a"}
 				switch c.Fault {
 				case "slow handler":
-					r.before = slowHandler
+					r.beforeEffect = slowHandler
 				case "slow handler with a timeout":
-					r.before, r.cfg.HandlerTimeout = slowHandler, time.Second
+					r.beforeEffect, r.cfg.HandlerTimeout = slowHandler, time.Second
 				case "copy in the source":
 					m.Headers = map[string]string{consumer.HeaderIdentity: "id=b"}
 				case "slow order key":
@@ -95,7 +95,7 @@ func TestWorkerLogLines(t *testing.T) {
 				r.broker.source <- m
 				r.start()
 				elapse(time.Minute)
-				if r.logged(c.Line) == 0 {
+				if r.countLogLines(c.Line) == 0 {
 					r.Errorf("no line has %q", c.Line)
 				}
 			})
@@ -103,6 +103,7 @@ func TestWorkerLogLines(t *testing.T) {
 	}
 }
 
+// Each table row of docs/reference/consumer-loop.md needs a vector that names it, and vice versa.
 func TestEveryRowOfTheReferenceHasAVector(t *testing.T) {
 	t.Parallel()
 	var covered, rows []string

@@ -9,22 +9,24 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// The watchdog logs only a few unfinished messages. The 100 older ones that wait for a retry must
+// not crowd out the hung handler.
 func TestHungHandlerIsLoggedBeforeOlderMessagesThatWait(t *testing.T) {
-	run(t, func(r *rig) {
+	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts, r.cfg.RetryDelay, r.cfg.MaxPause = 100, time.Minute, -1
-		r.before = func(ctx context.Context, m *consumer.Message) error {
+		r.beforeEffect = func(ctx context.Context, m *consumer.Message) error {
 			if m.ID == "hung" {
 				<-ctx.Done()
 			}
 			return warifu.Retryable(errHandler)
 		}
-		r.send(numbered("e", 100)...)
+		r.send(numberedIDs("e", 100)...)
 		r.start()
 		elapse(2 * time.Second)
 		r.send("hung")
 		elapse(35 * time.Second)
-		if n := r.logged("still unfinished", "event_id=hung"); n != 1 {
-			r.Errorf("%d warnings name the hung handler", n)
+		if n := r.countLogLines("still unfinished", "event_id=hung"); n != 1 {
+			r.Errorf("%d warnings name the hung handler, want 1", n)
 		}
 	})
 }

@@ -20,16 +20,18 @@ func (w wrapper) Handle(ctx context.Context, e warifu.Event, m *consumer.Message
 	return w.handle(ctx, e, m)
 }
 
+// A lease of "a" expired, and a later attempt was released. The handler must still see LeaseLapsed,
+// although the wrapper calls it after the wrapper itself has returned.
 func TestCallThatOutlivesItsWrapperLearnsOfAnExpiredLease(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(1, "a")
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(1, "a")
 		second, _ := r.client.Claim(r.Context(), warifu.Event{Consumer: "orders", ID: "a", Digests: []warifu.Digest{digest.Raw(nil)}})
 		if err := r.client.Release(r.Context(), second.Grant); err != nil {
 			r.Fatal(err)
 		}
 		inner := consumer.Service(r.client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			if g.Takeover != warifu.LeaseLapsed {
-				r.Errorf("takeover = %v", g.Takeover)
+				r.Errorf("takeover = %v, want LeaseLapsed", g.Takeover)
 			}
 			return r.handle(ctx, m, g)
 		})
@@ -49,8 +51,8 @@ func TestCallThatOutlivesItsWrapperLearnsOfAnExpiredLease(t *testing.T) {
 }
 
 func TestWrapperRunsTwoEventsOfAnInterruptedMessage(t *testing.T) {
-	run(t, func(r *rig) {
-		r.crash(2, "a")
+	runLoopTest(t, func(r *loopTest) {
+		r.simulateCrashes(2, "a")
 		inner := r.cfg.Handler
 		r.cfg.Handler = wrapper{inner, func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 			first := inner.Handle(ctx, e, m)
@@ -64,8 +66,8 @@ func TestWrapperRunsTwoEventsOfAnInterruptedMessage(t *testing.T) {
 		r.start()
 		elapse(time.Minute)
 		r.wantEffects("a", "a")
-		if got := r.server.Lookup("orders", markerOfA).State; got != warifu.StateReleased {
-			r.Errorf("the marker is %v", got)
+		if got := r.server.Lookup("orders", crashMarkerOfA).State; got != warifu.StateReleased {
+			r.Errorf("the crash marker is %v, want it released", got)
 		}
 	})
 }
