@@ -13,6 +13,8 @@ func recordPositions(positions *[]string) *Requeued {
 	return &Requeued{Deliver: func(d consumer.Delivery) { *positions = append(*positions, d.Position) }}
 }
 
+// The broker puts returned messages at the end of the queue. Requeued restores their original order
+// from their delivery counts.
 func TestRequeuedRestoresTheOrderAfterAnyInterruptedTakeBacks(t *testing.T) {
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -40,6 +42,8 @@ func TestRequeuedRestoresTheOrderAfterAnyInterruptedTakeBacks(t *testing.T) {
 	}
 }
 
+// The second argument of Add is the broker's count of acquisitions, which replaces Count for a
+// redelivery.
 func TestRequeuedPrefersTheAcquiredCountOfARedelivery(t *testing.T) {
 	var got []string
 	requeued := recordPositions(&got)

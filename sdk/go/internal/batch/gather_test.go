@@ -2,28 +2,29 @@ package batch
 
 import "testing"
 
-func TestGather(t *testing.T) {
+// Before it sends a batch of at most 500, a sender yields so that more calls can join.
+func TestGatherYieldsWhileTheQueueGrows(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		waiting []int // after each turn; the last one stays
-		turns   int
+		waiting []int // the queue length after each yield; the last one repeats
+		yields  int
 	}{
-		"nobody":                      {[]int{0}, 1},
-		"somebody who stays alone":    {[]int{1}, 2},
-		"more, then no more":          {[]int{61, 122, 128}, 4},
-		"another sender took them":    {[]int{61, 3, 80}, 2},
-		"enough at once":              {[]int{500}, 1},
-		"enough in the end":           {[]int{400, 499, 600}, 3},
-		"more and more, one by one":   {[]int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, gatherYieldsMax},
-		"none at first is not waited": {[]int{0, 5}, 1},
+		"empty queue":                   {[]int{0}, 1},
+		"a single call":                 {[]int{1}, 2},
+		"grows, then stops":             {[]int{61, 122, 128}, 4},
+		"another sender took the calls": {[]int{61, 3, 80}, 2},
+		"full at once":                  {[]int{500}, 1},
+		"full in the end":               {[]int{400, 499, 600}, 3},
+		"keeps growing":                 {[]int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, gatherYieldsMax},
+		"empty at first":                {[]int{0, 5}, 1},
 	} {
-		turns := 0
+		yields := 0
 		gather(500, func() int {
-			turns++
-			return c.waiting[min(turns, len(c.waiting))-1]
+			yields++
+			return c.waiting[min(yields, len(c.waiting))-1]
 		})
-		if turns != c.turns {
-			t.Errorf("%s: %d turns, want %d", name, turns, c.turns)
+		if yields != c.yields {
+			t.Errorf("%s: %d yields, want %d", name, yields, c.yields)
 		}
 	}
 }

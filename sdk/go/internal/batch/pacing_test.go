@@ -17,8 +17,8 @@ const senders = 2
 
 type reply = *warifuv1.BatchClaimResult
 
-// setup returns a batcher whose requests call serve and then succeed.
-func setup(t *testing.T, adaptive bool, serve func()) *Batcher[int, reply] {
+// newBatcher returns a batcher whose requests call serve and then succeed.
+func newBatcher(t *testing.T, adaptive bool, serve func()) *Batcher[int, reply] {
 	t.Helper()
 	conn, err := transport.New(&transport.Config{URL: "http://127.0.0.1:1", Timeout: time.Minute, OnResponse: func() {}})
 	if err != nil {
@@ -36,7 +36,8 @@ func setup(t *testing.T, adaptive bool, serve func()) *Batcher[int, reply] {
 	})
 }
 
-func TestRequestsInFlightDependOnLatency(t *testing.T) {
+// After a streak of slow responses, a batcher assumes a distant server, and sends more calls at once.
+func TestStreakOfSlowResponsesAllowsMoreRequestsInFlight(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		explicit   bool // the application set the number of senders
@@ -51,7 +52,7 @@ func TestRequestsInFlightDependOnLatency(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var requests, inFlight atomic.Int64
-			b := setup(t, !row.explicit, func() {
+			b := newBatcher(t, !row.explicit, func() {
 				if requests.Add(1) > int64(row.fast) {
 					inFlight.Add(1)
 					defer inFlight.Add(-1)
@@ -60,7 +61,7 @@ func TestRequestsInFlightDependOnLatency(t *testing.T) {
 			})
 			claim := func() {
 				if failure := b.Do(t.Context(), b.Get()); failure != nil {
-					t.Errorf("%s: %+v", name, failure)
+					t.Errorf("%s: Do = %+v, want success", name, failure)
 				}
 			}
 			for range row.fast + row.slow {
@@ -76,7 +77,7 @@ func TestRequestsInFlightDependOnLatency(t *testing.T) {
 			}
 			callers.Wait()
 			if got := requests.Load() - int64(row.fast+row.slow); got != row.want+1 {
-				t.Errorf("%s: %d requests; the waiting calls did not share one", name, got)
+				t.Errorf("%s: %d requests, want the waiting calls to share one more", name, got)
 			}
 		})
 	}

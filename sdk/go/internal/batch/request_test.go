@@ -6,11 +6,13 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-func TestRelate(t *testing.T) {
+// A batch's span has one parent, preferably a sampled call, and links to the other sampled calls.
+func TestBatchSpanIsUnderASampledCallAndLinksTheOthers(t *testing.T) {
 	t.Parallel()
 	sc := func(id byte, flags trace.TraceFlags) trace.SpanContext {
 		return trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{id}, SpanID: trace.SpanID{id}, TraceFlags: flags})
 	}
+	// The "on" spans are sampled, and the "off" spans are not.
 	none, off, off2, on, on2, on3 := trace.SpanContext{}, sc(1, 0), sc(2, 0), sc(3, 1), sc(4, 1), sc(5, 1)
 	many := make([]trace.SpanContext, 500)
 	for i := range many {
@@ -31,7 +33,7 @@ func TestRelate(t *testing.T) {
 	} {
 		parent, links := parentAndLinks(tt.items)
 		if !parent.Equal(tt.parent) || len(links) != tt.links {
-			t.Errorf("%s: parent %s, %d links", name, parent.SpanID(), len(links))
+			t.Errorf("%s: parent %s, %d links; want %s and %d", name, parent.SpanID(), len(links), tt.parent.SpanID(), tt.links)
 		}
 	}
 }

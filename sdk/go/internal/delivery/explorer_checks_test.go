@@ -4,8 +4,11 @@ package delivery
 
 import "testing"
 
-// check returns the rule that a step has broken, or "".
-func check(p *Policy, before *world, in *Input, after *world, effects *Effects) string {
+// These are the invariants of Step, the state machine of one message's delivery. The explorer in
+// explorer_test.go checks them after each step of every short input sequence.
+
+// checkInvariants returns the rule that a step has broken, or "".
+func checkInvariants(p *Policy, before *simulation, in *Input, after *simulation, effects *Effects) string {
 	s, effect := &after.state, effects.Next.Kind
 	givingUp := after.stopping || after.revoked
 	claims := effect == Claim || effect == ClaimAlone || effect == ClaimLastTry
@@ -24,7 +27,7 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 		return "overtaken: claimed although an earlier message may have been released"
 	case claims && !s.started, s.started && !before.state.started && before.state.Phase != Queued && before.state.Phase != Delayed:
 		return "overtaken: claimed before its turn"
-	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has lost its place already
+	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has already lost its position
 		return "overtaken: parked to wait"
 
 	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
@@ -43,18 +46,19 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 	return ""
 }
 
-// checkEnd lets the faults stop. The delivery must then end, with an acknowledgement unless it gives up.
-func checkEnd(step stepFunc, p *Policy, w world) string {
+// checkEnd gives only healthy inputs from here on. The delivery must then end, with an
+// acknowledgement unless it gives up.
+func checkEnd(step stepFunc, p *Policy, w simulation) string {
 	const stepsMax = 100
 	for range stepsMax {
 		if w.state.Phase == Done {
 			return ""
 		}
-		for _, c := range answers[w.effect.Kind] {
+		for _, c := range inputsAfterEffect[w.effect.Kind] {
 			if w.possible(&c.in) {
 				before := w
 				effects := w.apply(step, p, &c.in)
-				if problem := check(p, &before, &c.in, &w, &effects); problem != "" {
+				if problem := checkInvariants(p, &before, &c.in, &w, &effects); problem != "" {
 					return problem + ", once faults stop"
 				}
 				break
@@ -91,7 +95,7 @@ func TestExplorerFindsPlantedBugs(t *testing.T) {
 			return s, e
 		}
 		if explore(scenario{message: "count=1", prefix: "arrived"}, step, 6, func(transition, *history) {}) == nil {
-			t.Errorf("not found: %s", name)
+			t.Errorf("the explorer did not find the planted bug %q", name)
 		}
 	}
 }

@@ -47,13 +47,13 @@ type choice struct {
 	in   Input
 }
 
-// choices parses what a runner can answer to an effect. The first answer is that of a healthy system.
+// choices parses the inputs that can follow an effect. The first is that of a healthy system.
 // Each can also come just as the worker stops, or as the broker takes the message back.
-func choices(answers ...string) (all []choice) {
+func choices(inputs ...string) (all []choice) {
 	for _, situation := range []string{"", " stopping", " stopping cancelled", " revoked"} {
-		for _, answer := range answers {
-			if answer != "interrupted" || situation != "" {
-				all = append(all, choice{answer + situation, parseInput(answer + situation)})
+		for _, input := range inputs {
+			if input != "interrupted" || situation != "" {
+				all = append(all, choice{input + situation, parseInput(input + situation)})
 			}
 		}
 	}
@@ -72,7 +72,7 @@ var (
 		"failed ran counts costly outcome-unknown", "failed ran outage", "failed ran costly at-fault", "unavailable ran crowded")
 	afterRelease = choices("undecided", "in-progress")
 
-	answers = map[EffectKind][]choice{
+	inputsAfterEffect = map[EffectKind][]choice{
 		Read: choices("identified copyable", "identified copyable ordered", "identified", "skipped", "no-id copyable", "misconfigured",
 			"identified copyable schedule.next=1800s", "identified copyable ordered schedule.next=10s", "unavailable copyable", "unavailable behind"),
 		AwaitTurn: choices("elapsed", "elapsed delay=5s", "elapsed superseded"),
@@ -89,8 +89,8 @@ var (
 	}
 )
 
-// possible leaves out the answers that a runner cannot give in this world.
-func (w *world) possible(in *Input) bool {
+// possible excludes the inputs that a runner cannot give in this situation.
+func (w *simulation) possible(in *Input) bool {
 	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
 	interrupted := revoked || stopping
 	lostLease := in.Cancelled && !stopping
@@ -131,13 +131,13 @@ func (h *history) lines(s scenario) (lines []string) {
 // explore returns the first violation. It reports each step to visit.
 func explore(s scenario, step stepFunc, length int, visit func(transition, *history)) error {
 	type node struct {
-		world
+		simulation
 		history *history
 	}
-	policy, first := defaultPolicy(), world{now: epoch}
-	set(&policy, strings.Fields(s.policy))
-	set(&first.state.Message, strings.Fields(s.message))
-	start := node{world: first}
+	policy, first := defaultPolicy(), simulation{now: epoch}
+	setFields(&policy, strings.Fields(s.policy))
+	setFields(&first.state.Message, strings.Fields(s.message))
+	start := node{simulation: first}
 	for text := range strings.SplitSeq(s.prefix, ", ") {
 		c := choice{text, parseInput(text)}
 		start.history = &history{before: start.history, input: &c}
@@ -145,20 +145,20 @@ func explore(s scenario, step stepFunc, length int, visit func(transition, *hist
 		start.apply(step, &policy, new(c.in))
 		visit(transition{from, c.in.Kind, start.state.Phase}, start.history)
 	}
-	seen, level := map[world]bool{}, []node{start}
+	seen, level := map[simulation]bool{}, []node{start}
 	for done := range length {
 		var next []node
 		for _, n := range level {
-			for i := range answers[n.effect.Kind] {
-				c := &answers[n.effect.Kind][i]
+			for i := range inputsAfterEffect[n.effect.Kind] {
+				c := &inputsAfterEffect[n.effect.Kind][i]
 				if !n.possible(&c.in) {
 					continue
 				}
-				w, in := n.world, c.in
+				w, in := n.simulation, c.in
 				effects := w.apply(step, &policy, &in)
 				h := &history{n.history, c, done + 1}
 				visit(transition{n.state.Phase, in.Kind, w.state.Phase}, h)
-				problem := check(&policy, &n.world, &in, &w, &effects)
+				problem := checkInvariants(&policy, &n.simulation, &in, &w, &effects)
 				if problem == "" && w.state.Phase != Done && !seen[w] {
 					seen[w] = true
 					next = append(next, node{w, h})

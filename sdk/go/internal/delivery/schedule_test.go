@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-func TestScheduleVectors(t *testing.T) {
+// A parked copy carries its retry schedule in a header. An invalid one decodes as no schedule.
+func TestScheduleHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {
 		Format, Now, Period int64

@@ -37,8 +37,8 @@ func defaultPolicy() Policy {
 	return Policy{RetryPeriod: time.Hour, RetryDelay: time.Second, ParkDelay: time.Minute, MaxAttempts: 5, DetectOutages: true}
 }
 
-// set applies words such as "ordered", "count=2" and "schedule.next=5s" to the fields of a struct.
-func set(target any, words []string) {
+// setFields applies words such as "ordered", "count=2" and "schedule.next=5s" to the fields of a struct.
+func setFields(target any, words []string) {
 	for _, word := range words {
 		path, text, _ := strings.Cut(word, "=")
 		field := reflect.ValueOf(target).Elem()
@@ -88,12 +88,12 @@ func indexOf(names []string, name string) int {
 func parseInput(text string) Input {
 	words := strings.Fields(text)
 	in := Input{Kind: InputKind(indexOf(inputNames, words[0]))}
-	set(&in, words[1:])
+	setFields(&in, words[1:])
 	return in
 }
 
-// world is a delivery, and the part of the worker's situation that lasts from one step to the next.
-type world struct {
+// simulation is a delivery, and the part of the worker's situation that lasts from one step to the next.
+type simulation struct {
 	state                                State
 	effect                               Effect
 	now                                  time.Time
@@ -104,7 +104,7 @@ type world struct {
 type stepFunc func(*Policy, *State, *Input) (State, Effects)
 
 // apply completes the input as a runner would, and steps.
-func (w *world) apply(step stepFunc, p *Policy, in *Input) Effects {
+func (w *simulation) apply(step stepFunc, p *Policy, in *Input) Effects {
 	waited := in.Kind == Elapsed && (w.effect.Kind == Wait || w.effect.Kind == WaitInDrain)
 	switch {
 	case !in.Now.IsZero():
@@ -145,23 +145,24 @@ func describe(s *State, effects *Effects) string {
 }
 
 func describeEffect(s *State, e *Effect) string {
-	text := effectNames[e.Kind] + word(recordNames[e.Record], e.Record != 0) + word(fmt.Sprint(e.Number), e.Number != 0)
-	text += word(durationText(e.Delay), e.Delay != 0) + word("lapsed", e.Lapsed) + word("counted", e.Counted) + word("watched", e.Watched)
+	text := effectNames[e.Kind] + wordIf(recordNames[e.Record], e.Record != 0) + wordIf(fmt.Sprint(e.Number), e.Number != 0)
+	text += wordIf(durationText(e.Delay), e.Delay != 0) + wordIf("lapsed", e.Lapsed) + wordIf("counted", e.Counted) + wordIf("watched", e.Watched)
 	if e.Kind < Park {
 		return text
 	}
 	c, schedule := &s.Copy, &s.Schedule
-	text += word(c.Reason, c.Reason != "") + word(purposeNames[c.Purpose], e.Kind == Park || c.Purpose == InsteadOfParking)
-	text += word("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + milliWord("due", c.Due)
+	text += wordIf(c.Reason, c.Reason != "") + wordIf(purposeNames[c.Purpose], e.Kind == Park || c.Purpose == InsteadOfParking)
+	text += wordIf("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + milliWord("due", c.Due)
 	if e.Kind == Park && !schedule.Next.IsZero() {
 		text += timeWord("since", schedule.Since) + timeWord("next", schedule.Next)
-		text += word(fmt.Sprint("failures=", schedule.Failures), schedule.Failures > 0) + word(fmt.Sprint("costly=", schedule.Costly), schedule.Costly > 0)
-		text += word(fmt.Sprint("attempt=", schedule.Attempt), schedule.Attempt > 0) + word("at-fault", schedule.AtFault)
+		text += wordIf(fmt.Sprint("failures=", schedule.Failures), schedule.Failures > 0) + wordIf(fmt.Sprint("costly=", schedule.Costly), schedule.Costly > 0)
+		text += wordIf(fmt.Sprint("attempt=", schedule.Attempt), schedule.Attempt > 0) + wordIf("at-fault", schedule.AtFault)
 	}
 	return text
 }
 
-func word(text string, present bool) string {
+// wordIf returns text with a leading space if present is true, and otherwise "".
+func wordIf(text string, present bool) string {
 	if !present {
 		return ""
 	}
@@ -169,11 +170,11 @@ func word(text string, present bool) string {
 }
 
 func timeWord(name string, t time.Time) string {
-	return word(name+"="+durationText(t.Sub(epoch)), !t.IsZero())
+	return wordIf(name+"="+durationText(t.Sub(epoch)), !t.IsZero())
 }
 
 func milliWord(name string, t UnixMilli) string {
-	return word(name+"="+durationText(time.UnixMilli(int64(t)).Sub(epoch)), t != 0)
+	return wordIf(name+"="+durationText(time.UnixMilli(int64(t)).Sub(epoch)), t != 0)
 }
 
 func durationText(d time.Duration) string {

@@ -32,7 +32,7 @@ func traceFiles(t *testing.T) []string {
 // runTraces returns the file's lines with the effects that the machine gives.
 func runTraces(lines []string, visit func(transition)) (results []string) {
 	var policy Policy
-	var w world
+	var w simulation
 	apply := func(text string) string {
 		from, in := w.state.Phase, parseInput(text)
 		effects := w.apply(Step, &policy, &in)
@@ -44,14 +44,14 @@ func runTraces(lines []string, visit func(transition)) (results []string) {
 		switch words := strings.Fields(input); {
 		case line == "", words[0] == "#", words[0] == "row:":
 		case words[0] == "trace:":
-			policy, w = defaultPolicy(), world{now: epoch}
+			policy, w = defaultPolicy(), simulation{now: epoch}
 		case words[0] == "policy:":
-			set(&policy, words[1:])
+			setFields(&policy, words[1:])
 		case words[0] == "message:":
-			set(&w.state.Message, words[1:])
+			setFields(&w.state.Message, words[1:])
 		case words[0] == "ready":
 			apply("arrived")
-			apply("identified " + word("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
+			apply("identified " + wordIf("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
 			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply("elapsed"))
 		default:
 			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply(input))
@@ -77,7 +77,8 @@ func writeLines(t *testing.T, path string, lines []string) {
 	}
 }
 
-func TestTraces(t *testing.T) {
+// Each line of a trace is "input -> expected phase and effects". Every SDK runs the same traces.
+func TestStepGivesTheEffectsInTheSharedTraces(t *testing.T) {
 	for _, path := range traceFiles(t) {
 		want := readLines(t, path)
 		got := runTraces(want, func(transition) {})

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-func TestSharedDeadlines(t *testing.T) {
+// A detached context keeps its parent's values, but not its cancellation.
+func TestNearbyDeadlinesShareATimerAndOutliveTheCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type key struct{}
 		caller, cancel := context.WithCancelCause(context.WithValue(t.Context(), key{}, "value"))
@@ -20,7 +21,7 @@ func TestSharedDeadlines(t *testing.T) {
 		second := d.Detach(caller, start.Add(time.Minute+time.Millisecond))
 		shorter := d.Detach(caller, start.Add(time.Second))
 		if first.Done() != second.Done() || first.Value(key{}) != "value" {
-			t.Error("close deadlines do not share a timer, or lost their values")
+			t.Error("want nearby deadlines to share a Done channel and keep the caller's values")
 		}
 		d.Release(first)
 		for _, tc := range []struct {
@@ -30,7 +31,7 @@ func TestSharedDeadlines(t *testing.T) {
 			<-tc.ctx.Done()
 			early := tc.want - time.Since(start)
 			if cause := context.Cause(tc.ctx); early < 0 || early > deadlineSlack || !errors.Is(cause, context.DeadlineExceeded) {
-				t.Errorf("deadline of %v: %v early, cause %v", tc.want, early, cause)
+				t.Errorf("deadline of %v: ended %v early with cause %v, want DeadlineExceeded within deadlineSlack", tc.want, early, cause)
 			}
 			d.Release(tc.ctx)
 		}
@@ -45,7 +46,7 @@ func TestUnusedDeadlineTimersStop(t *testing.T) {
 	d.Release(replaced)
 	d.Release(latest)
 	if replaced.Err() == nil || latest.Err() != nil {
-		t.Errorf("replaced: %v; latest: %v", replaced.Err(), latest.Err())
+		t.Errorf("replaced context: %v, latest: %v; want only the replaced one ended, and the latest kept for reuse", replaced.Err(), latest.Err())
 	}
 	if d.Close(); latest.Err() == nil {
 		t.Error("close left a timer running")

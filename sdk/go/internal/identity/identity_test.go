@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-func TestVectors(t *testing.T) {
+// The identity header carries a message's event ID, digests and time to its parked copies.
+func TestIdentityHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../../vectors/identity.json")
 	if err != nil {
@@ -28,7 +29,7 @@ func TestVectors(t *testing.T) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&file); err != nil || file.Format != 1 {
-		t.Fatalf("format %d: %v", file.Format, err)
+		t.Fatalf("vectors have format %d and error %v, want format 1", file.Format, err)
 	}
 	for _, c := range file.Valid {
 		got, err := Decode(c.Header)
@@ -38,7 +39,7 @@ func TestVectors(t *testing.T) {
 		}
 		if err != nil || got.ID != c.ID || !slices.Equal(digests, c.Digests) || !got.Time.Equal(c.Time) ||
 			got.Complete != (c.Digests != nil) || got.Encode() != c.Header {
-			t.Errorf("%s: got %+v, %v; encoded as %s", c.Header, got, err, got.Encode())
+			t.Errorf("%s: decoded %+v, %v and encoded %s; want the vector's fields and the same header", c.Header, got, err, got.Encode())
 		}
 	}
 	for _, c := range file.Invalid {

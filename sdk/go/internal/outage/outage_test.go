@@ -75,7 +75,9 @@ func (w *worker) run(t *testing.T, message, end string, fields []string) string 
 	return result
 }
 
-func TestTraces(t *testing.T) {
+// Step decides whether a handler's failure counts against its message, or is excused as part of an
+// outage that pauses the worker. Each line of a trace is "message event fields -> expected result".
+func TestStepClassifiesFailuresAsInTheSharedTraces(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile("../../../vectors/consumer/outage.txt")
 	if err != nil {

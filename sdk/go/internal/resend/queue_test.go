@@ -13,8 +13,9 @@ const ms = time.Millisecond
 
 var errRefused = errors.New("refused")
 
-// fixture has a queue whose rounds return the scripted results, and then remove every item.
-type fixture struct {
+// scriptedQueue is a queue of size 10 whose send rounds return the scripted results, and then remove
+// every item.
+type scriptedQueue struct {
 	*Queue[string, int]
 	start  time.Time
 	script []Result
@@ -23,9 +24,9 @@ type fixture struct {
 	empty  chan struct{}
 }
 
-func setup(t *testing.T, policy Policy, script ...Result) *fixture {
+func newScriptedQueue(t *testing.T, policy Policy, script ...Result) *scriptedQueue {
 	t.Helper()
-	f := &fixture{start: time.Now(), script: script, empty: make(chan struct{}, 1)}
+	f := &scriptedQueue{start: time.Now(), script: script, empty: make(chan struct{}, 1)}
 	policy.SizeMax = 10
 	if policy.Send == nil {
 		policy.Send = f.send
@@ -35,7 +36,7 @@ func setup(t *testing.T, policy Policy, script ...Result) *fixture {
 	return f
 }
 
-func (f *fixture) send(_ context.Context, round Round) Result {
+func (f *scriptedQueue) send(_ context.Context, round Round) Result {
 	f.rounds = append(f.rounds, round)
 	f.times = append(f.times, time.Since(f.start))
 	if n := len(f.rounds); n <= len(f.script) {
@@ -48,7 +49,7 @@ func (f *fixture) send(_ context.Context, round Round) Result {
 	return Result{}
 }
 
-func (f *fixture) wantTimes(t *testing.T, want ...time.Duration) {
+func (f *scriptedQueue) wantTimes(t *testing.T, want ...time.Duration) {
 	t.Helper()
 	if !slices.Equal(f.times, want) {
 		t.Errorf("rounds at %v, want %v", f.times, want)
@@ -58,17 +59,17 @@ func (f *fixture) wantTimes(t *testing.T, want ...time.Duration) {
 func TestItemsAndReservationsShareTheBound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := setup(t, Policy{})
+		f := newScriptedQueue(t, Policy{})
 		f.Stop()
 		if !f.Add("k", 1, 6) || !f.Reserve(4) || f.Add("k", 2, 1) || f.Reserve(1) || !f.Add("k", 3, 0) {
-			t.Errorf("%v have size %d", f.All(), f.Size())
+			t.Errorf("items %v have size %d, want sizes 6 and 4 to fill the queue, and size 0 to still fit", f.All(), f.Size())
 		}
 		f.Unreserve(4)
 		f.Remove("k", 1)
 		f.Remove("k", 1)
 		f.Remove("other", 3)
 		if f.Size() != 0 || f.Len() != 1 {
-			t.Errorf("%v have size %d", f.All(), f.Size())
+			t.Errorf("items %v have size %d, want one item of size 0", f.All(), f.Size())
 		}
 		f.Remove("k", 3)
 		if len(f.mu.entries) != 0 || f.mu.order.Len() != 0 {
@@ -80,7 +81,7 @@ func TestItemsAndReservationsShareTheBound(t *testing.T) {
 func TestFindAndNextKeepTheOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := setup(t, Policy{})
+		f := newScriptedQueue(t, Policy{})
 		f.Stop()
 		for i, key := range []string{"a", "b", "a", "b"} {
 			f.Add(key, i, 1)
@@ -93,14 +94,14 @@ func TestFindAndNextKeepTheOrder(t *testing.T) {
 	})
 }
 
-func TestPauses(t *testing.T) {
+func TestPauseBetweenRoundsDoublesWithinItsBounds(t *testing.T) {
 	t.Parallel()
 	doubling := Pause{Min: 100 * ms, Max: 300 * ms}
 	grow := Result{Pause: doubling}
 	for name, row := range map[string]struct {
 		first  Pause
 		script []Result
-		want   []time.Duration
+		want   []time.Duration // the times of the rounds
 	}{
 		"none":               {script: []Result{{}}, want: []time.Duration{0, 0}},
 		"doubles up to Max":  {script: []Result{grow, grow, grow}, want: []time.Duration{0, 100 * ms, 300 * ms, 600 * ms}},
@@ -113,7 +114,7 @@ func TestPauses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				f := setup(t, Policy{FirstPause: row.first}, row.script...)
+				f := newScriptedQueue(t, Policy{FirstPause: row.first}, row.script...)
 				f.Add("k", 1, 1)
 				<-f.empty
 				f.wantTimes(t, row.want...)
@@ -128,22 +129,22 @@ func TestJitterShortensAPauseByAtMostItsFraction(t *testing.T) {
 	for range 100 {
 		wait := new(Round).backOff(Pause{Min: time.Second, Max: time.Second, Jitter: 0.5})
 		if wait < time.Second/2 || wait > time.Second {
-			t.Fatal(wait)
+			t.Fatalf("pause = %s, want 500ms to 1s", wait)
 		}
 		seen[wait] = true
 	}
 	if len(seen) == 1 {
-		t.Error("no jitter")
+		t.Error("100 pauses were all equal, want jitter")
 	}
 }
 
 func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 	t.Parallel()
-	add := func(f *fixture) { f.Add("k", 2, 1) }
-	recovered := func(f *fixture) { f.Recovered() }
+	add := func(f *scriptedQueue) { f.Add("k", 2, 1) }
+	recovered := func(f *scriptedQueue) { f.Recovered() }
 	for name, row := range map[string]struct {
 		pause        Pause
-		signal       func(*fixture)
+		signal       func(*scriptedQueue)
 		at, want     time.Duration
 		wantBackoffs int
 	}{
@@ -158,7 +159,7 @@ func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				row.pause.Min, row.pause.Max = time.Second, time.Second
 				// The first pause takes the signal of the first Add.
-				f := setup(t, Policy{FirstPause: Pause{AtLeast: time.Hour, UntilAdd: true}}, Result{Pause: row.pause})
+				f := newScriptedQueue(t, Policy{FirstPause: Pause{AtLeast: time.Hour, UntilAdd: true}}, Result{Pause: row.pause})
 				f.Add("k", 1, 1)
 				time.AfterFunc(row.at, func() { row.signal(f) })
 				<-f.empty
@@ -174,7 +175,7 @@ func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 func TestHistoryStartsAgainAfterTheQueueWasEmpty(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := setup(t, Policy{}, Result{Err: errRefused, Pause: Fixed(ms)})
+		f := newScriptedQueue(t, Policy{}, Result{Err: errRefused, Pause: Fixed(ms)})
 		for range 2 {
 			f.Add("k", 1, 1)
 			<-f.empty
@@ -186,11 +187,11 @@ func TestHistoryStartsAgainAfterTheQueueWasEmpty(t *testing.T) {
 	})
 }
 
-func TestDrain(t *testing.T) {
+func TestDrainRetriesUntilEmptyOrOutOfTime(t *testing.T) {
 	t.Parallel()
 	fail := Result{Err: errRefused, Pause: Fixed(400 * ms)}
 	for name, row := range map[string]struct {
-		early         bool
+		early         bool // EndDrainEarly: skip a pause that would outlast the timeout
 		script        []Result
 		timeout, took time.Duration
 		rounds        int
@@ -205,14 +206,14 @@ func TestDrain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				f := setup(t, Policy{FirstPause: Fixed(time.Hour), EndDrainEarly: row.early}, row.script...)
+				f := newScriptedQueue(t, Policy{FirstPause: Fixed(time.Hour), EndDrainEarly: row.early}, row.script...)
 				f.Add("k", 1, 1)
 				err := f.Drain(row.timeout)
 				if took := time.Since(f.start); !errors.Is(err, row.want) || took != row.took || len(f.rounds) != row.rounds {
-					t.Errorf("%d rounds in %s: %v", len(f.rounds), took, err)
+					t.Errorf("%d rounds in %s with error %v, want %d in %s with %v", len(f.rounds), took, err, row.rounds, row.took, row.want)
 				}
 				if f.rounds[0] != (Round{First: true, Draining: true}) {
-					t.Errorf("%+v", f.rounds[0])
+					t.Errorf("first round = %+v, want First and Draining", f.rounds[0])
 				}
 			})
 		})
@@ -222,17 +223,17 @@ func TestDrain(t *testing.T) {
 func TestDrainWaitsForReservations(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := setup(t, Policy{})
+		f := newScriptedQueue(t, Policy{})
 		f.Reserve(1)
 		time.AfterFunc(10*ms, func() { f.Add("k", 1, 0) })
 		time.AfterFunc(20*ms, func() { f.Unreserve(1) })
 		if err := f.Drain(time.Second); err != nil || time.Since(f.start) != 20*ms {
-			t.Errorf("after %s: %v", time.Since(f.start), err)
+			t.Errorf("Drain returned after %s with %v, want nil when the reservation ends at 20ms", time.Since(f.start), err)
 		}
 		f.wantTimes(t, 10*ms)
 		f.Reserve(1)
 		if err := f.Drain(time.Second); err != nil || time.Since(f.start) != 1020*ms {
-			t.Errorf("after %s: %v", time.Since(f.start), err)
+			t.Errorf("Drain returned after %s with %v, want nil at its timeout (1.02s)", time.Since(f.start), err)
 		}
 	})
 }
@@ -242,7 +243,7 @@ func TestStopCancelsTheRoundAndStartsNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rounds := 0
 		finish := make(chan struct{})
-		f := setup(t, Policy{Send: func(ctx context.Context, _ Round) Result {
+		f := newScriptedQueue(t, Policy{Send: func(ctx context.Context, _ Round) Result {
 			rounds++
 			<-ctx.Done()
 			<-finish
@@ -254,7 +255,7 @@ func TestStopCancelsTheRoundAndStartsNoOther(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-exited:
-			t.Error("the round has not returned")
+			t.Error("Stop's channel closed before the round returned")
 		default:
 		}
 		close(finish)
@@ -262,7 +263,7 @@ func TestStopCancelsTheRoundAndStartsNoOther(t *testing.T) {
 		f.Add("k", 2, 1)
 		synctest.Wait()
 		if rounds != 1 {
-			t.Errorf("%d rounds", rounds)
+			t.Errorf("%d rounds, want 1", rounds)
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
-// failures are n errors of one kind that the budget is asked about.
+// failures returns n retryable errors of one kind. The budget clears Retryable where it denies a retry.
 func failures(n int, op, code string) []*transport.Failure {
 	es := make([]*transport.Failure, n)
 	for i := range es {
@@ -17,7 +17,7 @@ func failures(n int, op, code string) []*transport.Failure {
 	return es
 }
 
-func granted(es []*transport.Failure) (n int) {
+func countRetryable(es []*transport.Failure) (n int) {
 	for _, e := range es {
 		if e.Retryable {
 			n++
@@ -26,7 +26,9 @@ func granted(es []*transport.Failure) (n int) {
 	return n
 }
 
-func TestBudgetCountsItems(t *testing.T) {
+// An idle client has 10 tokens, and a retry costs one, or two after a timeout. Completions have a
+// reserve of half as much again.
+func TestBudgetLimitsRetriesByItemNotByRequest(t *testing.T) {
 	t.Parallel()
 	const plain = "unavailable"
 	for _, tt := range []struct {
@@ -43,11 +45,11 @@ func TestBudgetCountsItems(t *testing.T) {
 		{"claims leave completions theirs", 0, 0, append(failures(500, transport.OpClaim, plain), failures(500, transport.OpComplete, plain)...), 15},
 		{"releases have none", 0, 0, failures(500, "release", plain), 10},
 		{"extensions have none", 0, 0, failures(500, "extend", plain), 10},
-		{"what is not to be sent again costs nothing", 0, 0, append([]*transport.Failure{{Op: transport.OpClaim}, {Op: transport.OpClaim}}, failures(10, transport.OpClaim, plain)...), 10},
+		{"errors that are not retryable cost nothing", 0, 0, append([]*transport.Failure{{Op: transport.OpClaim}, {Op: transport.OpClaim}}, failures(10, transport.OpClaim, plain)...), 10},
 		{"successes earn a tenth", 1000, 0, failures(500, transport.OpClaim, plain), 110},
 		{"and half of that for completions", 1000, 0, failures(500, transport.OpComplete, plain), 110 + 55},
 		{"earnings fade", 1000, budgetDecay, failures(500, transport.OpClaim, plain), 10 + 36}, // 100/e
-		{"to what everybody has", 1000, time.Hour, failures(500, transport.OpClaim, plain), 10},
+		{"earnings fade to the base amount", 1000, time.Hour, failures(500, transport.OpClaim, plain), 10},
 		{"a clock that steps back changes nothing", 1000, -time.Hour, failures(500, transport.OpClaim, plain), 110},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -55,40 +57,41 @@ func TestBudgetCountsItems(t *testing.T) {
 			b, now := newBudgetState(), time.Unix(1e9, 0)
 			b.record(now, tt.succeeded, nil)
 			b.record(now.Add(tt.idle), 0, tt.failed)
-			if got := granted(tt.failed); got != tt.want {
+			if got := countRetryable(tt.failed); got != tt.want {
 				t.Errorf("%d are sent again, want %d", got, tt.want)
 			}
 		})
 	}
 }
 
-// Spent tokens come back with successes; those of the reserve, slowly, with time.
-func TestBudgetRefills(t *testing.T) {
+func TestSuccessesRefillTheBudgetAndTimeRefillsTheReserve(t *testing.T) {
 	t.Parallel()
 	b, now := newBudgetState(), time.Unix(1e9, 0)
-	ask := func(op string, failed, succeeded int) int {
+	record := func(op string, failed, succeeded int) int {
 		es := failures(failed, op, "")
 		b.record(now, succeeded, es)
-		return granted(es)
+		return countRetryable(es)
 	}
-	ask(transport.OpComplete, 500, 0)
+	record(transport.OpComplete, 500, 0)
 	now = now.Add(time.Hour)
-	if ask(transport.OpClaim, 1, 0) != 0 {
-		t.Error("time filled the budget")
+	if record(transport.OpClaim, 1, 0) != 0 {
+		t.Error("a claim was retried after an idle hour, want time alone not to refill the budget")
 	}
-	if got := ask(transport.OpComplete, 20, 0); got != budgetTokens*reserveFraction {
-		t.Errorf("an hour brought back %d completions of the reserve", got)
+	if got := record(transport.OpComplete, 20, 0); got != budgetTokens*reserveFraction {
+		t.Errorf("an hour refilled %d completions of the reserve, want all of it", got)
 	}
-	if got := ask(transport.OpClaim, 2, 11); got != 1 { // 11, because tenths do not add up to 1
+	if got := record(transport.OpClaim, 2, 11); got != 1 { // 11, because tenths do not add up to 1
 		t.Errorf("11 successes earned %d resends, want 1", got)
 	}
-	ask(transport.OpComplete, 20, 0)
+	record(transport.OpComplete, 20, 0)
 	now = now.Add(11 * time.Second)
-	if got := ask(transport.OpComplete, 20, 0); got != 1 {
+	if got := record(transport.OpComplete, 20, 0); got != 1 {
 		t.Errorf("11 s brought back %d completions, want 1", got)
 	}
 }
 
+// A frozen server times out every call in flight at once. Timeouts within 500 ms of the first, or
+// within 5s after a success, are retried for free. The next free wave comes 20s after the first.
 func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
 	t.Parallel()
 	b, start := newBudgetState(), time.Unix(1e9, 0)

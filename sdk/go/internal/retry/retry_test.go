@@ -7,7 +7,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/transport"
 )
 
-func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
+// The first try may have been applied, and the circuit breaker blocks the second.
+func TestRetryBlockedByTheBreakerLeavesTheOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	r := New(Policy{Tries: 3}, &transport.Conn{}, slog.New(slog.DiscardHandler))
 	tries := []*transport.Failure{
@@ -20,6 +21,6 @@ func TestBreakerErrorAdmitsAnEarlierSend(t *testing.T) {
 		return next
 	})
 	if failure.NotApplied || failure.Message != messageNotRetried {
-		t.Errorf("%+v", failure)
+		t.Errorf("failure = %+v, want an unknown outcome and messageNotRetried", failure)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/internal/streamsocket"
 )
 
-// The server package tests the calls. This covers a client whose HTTP calls use HTTP/2.
+// A stream is a WebSocket upgrade, which needs HTTP/1.1. The client's other calls keep HTTP/2.
 func TestDialUsesHTTP1OverTLS(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -37,7 +37,7 @@ func TestDialUsesHTTP1OverTLS(t *testing.T) {
 	}
 	defer c.close()
 	if b, err := c.in.ReadByte(); b != '!' {
-		t.Errorf("read %q, %v", b, err)
+		t.Errorf("read %q, %v; want the byte after the ping frame", b, err)
 	}
 	response, err := s.Client().Get(s.URL)
 	if err != nil {
@@ -45,6 +45,6 @@ func TestDialUsesHTTP1OverTLS(t *testing.T) {
 	}
 	_ = response.Body.Close()
 	if response.ProtoMajor != 2 {
-		t.Errorf("the base transport now speaks %s", response.Proto)
+		t.Errorf("the base transport now uses %s, want HTTP/2", response.Proto)
 	}
 }

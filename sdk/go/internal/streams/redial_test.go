@@ -12,13 +12,15 @@ import (
 	"github.com/warifu/warifu/api/stream"
 )
 
-func status(code int) http.HandlerFunc {
+func respondWithStatus(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "/elsewhere")
 		w.WriteHeader(code)
 	}
 }
 
+// The client stays busy, so it keeps trying to upgrade to a WebSocket stream. wantSeconds are the
+// times of its upgrade requests.
 func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
 	refused := []int{0, 30, 150, 630, 2550, 6150}
 	for name, tc := range map[string]struct {
@@ -27,13 +29,13 @@ func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
 		wantSeconds []int
 		wantLogs    int
 	}{
-		"bad gateway":         {[]http.HandlerFunc{status(http.StatusBadGateway)}, 7000, refused, 1},
-		"bad request":         {[]http.HandlerFunc{status(http.StatusBadRequest)}, 7000, refused, 1},
-		"redirect":            {[]http.HandlerFunc{status(http.StatusFound)}, 100, refused[:2], 1},
-		"frames do not pass":  {[]http.HandlerFunc{greet()}, 100, []int{0, 35}, 1},
-		"the server declines": {[]http.HandlerFunc{greet(stream.GoAway)}, 12, []int{0, 5, 10}, 0},
+		"bad gateway":         {[]http.HandlerFunc{respondWithStatus(http.StatusBadGateway)}, 7000, refused, 1},
+		"bad request":         {[]http.HandlerFunc{respondWithStatus(http.StatusBadRequest)}, 7000, refused, 1},
+		"redirect":            {[]http.HandlerFunc{respondWithStatus(http.StatusFound)}, 100, refused[:2], 1},
+		"frames do not pass":  {[]http.HandlerFunc{acceptAndSend()}, 100, []int{0, 35}, 1},
+		"the server declines": {[]http.HandlerFunc{acceptAndSend(stream.GoAway)}, 12, []int{0, 5, 10}, 0},
 		"a server is reached in between": {
-			[]http.HandlerFunc{status(http.StatusBadGateway), greet(stream.GoAway), status(http.StatusBadGateway)}, 100, []int{0, 30, 35, 65}, 2,
+			[]http.HandlerFunc{respondWithStatus(http.StatusBadGateway), acceptAndSend(stream.GoAway), respondWithStatus(http.StatusBadGateway)}, 100, []int{0, 30, 35, 65}, 2,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,7 +43,7 @@ func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
 				var log bytes.Buffer
 				var seconds []int
 				start := time.Now()
-				transport := servedBy(t, &log, func(w http.ResponseWriter, r *http.Request) {
+				transport := newTransportServedBy(t, &log, func(w http.ResponseWriter, r *http.Request) {
 					seconds = append(seconds, int(time.Since(start).Seconds()))
 					tc.handlers[min(len(seconds), len(tc.handlers))-1](w, r)
 				})
@@ -60,11 +62,12 @@ func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
 	}
 }
 
-// A server that restarts cuts its streams off, and cannot take the replacement.
+// A server that restarts closes its streams and cannot accept the replacement. That must not
+// start the long backoff that follows a proxy's refusal.
 func TestFailedReplacementIsNotARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		transport := servedBy(t, &log, status(http.StatusBadGateway))
+		transport := newTransportServedBy(t, &log, respondWithStatus(http.StatusBadGateway))
 		transport.replace()
 		synctest.Wait()
 		if pause := time.Until(transport.mu.redialAt); pause != redialAfterDecline || log.Len() > 0 {

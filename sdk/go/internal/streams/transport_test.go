@@ -40,10 +40,11 @@ func TestCallsOnStreamsCountAsBusy(t *testing.T) {
 	}
 }
 
+// The transport opens a WebSocket stream after enough HTTP calls have offered one.
 func TestSlowCallsOpenAStreamSooner(t *testing.T) {
 	for took, want := range map[time.Duration]int{0: 32, 19 * time.Millisecond: 32, 20 * time.Millisecond: 16, time.Minute: 8} {
 		synctest.Test(t, func(t *testing.T) {
-			transport, calls := upgradingAfter(t, 0), 0
+			transport, calls := newTransportUpgradingAfter(t, 0), 0
 			var c *conn
 			for ; c == nil && calls < 100; calls++ {
 				transport.offered(took)
@@ -77,10 +78,10 @@ func (s slowHTTP) Receive(any) error {
 	return nil
 }
 
-func TestTheDurationOfAnHTTPCallCounts(t *testing.T) {
+func TestMeasuredHTTPLatencyOpensAStreamSooner(t *testing.T) {
 	for took, wantStream := range map[time.Duration]bool{0: false, 20 * time.Millisecond: true} {
 		synctest.Test(t, func(t *testing.T) {
-			transport := upgradingAfter(t, 0)
+			transport := newTransportUpgradingAfter(t, 0)
 			for range busyCalls / 2 {
 				ctx, _ := connect.NewClientContext(t.Context())
 				c := &call{ctx: ctx, transport: transport}
@@ -116,8 +117,8 @@ func (l pipeListener) Accept() (net.Conn, error) {
 
 func (pipeListener) Close() error { return nil }
 
-// servedBy returns a Transport whose upgrade requests go to the handler.
-func servedBy(t *testing.T, log io.Writer, handler http.HandlerFunc) *Transport {
+// newTransportServedBy returns a Transport whose upgrade requests go to the handler.
+func newTransportServedBy(t *testing.T, log io.Writer, handler http.HandlerFunc) *Transport {
 	t.Helper()
 	listener := pipeListener{accepted: make(chan net.Conn)}
 	var serving sync.WaitGroup
@@ -142,8 +143,8 @@ func servedBy(t *testing.T, log io.Writer, handler http.HandlerFunc) *Transport 
 	return transport
 }
 
-// greet accepts an upgrade, sends the frames, and waits for the client to close the stream.
-func greet(frames ...stream.Kind) http.HandlerFunc {
+// acceptAndSend accepts an upgrade, sends the frames, and waits for the client to close the stream.
+func acceptAndSend(frames ...stream.Kind) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		socket, err := streamsocket.Accept(w, r)
 		if err != nil {
@@ -157,16 +158,16 @@ func greet(frames ...stream.Kind) http.HandlerFunc {
 	}
 }
 
-// upgradingAfter returns a Transport whose server accepts each upgrade after the delay.
-func upgradingAfter(t *testing.T, delay time.Duration) *Transport {
+// newTransportUpgradingAfter returns a Transport whose server accepts each upgrade after the delay.
+func newTransportUpgradingAfter(t *testing.T, delay time.Duration) *Transport {
 	t.Helper()
-	return servedBy(t, io.Discard, func(w http.ResponseWriter, r *http.Request) {
+	return newTransportServedBy(t, io.Discard, func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(delay)
-		greet(stream.Ping)(w, r)
+		acceptAndSend(stream.Ping)(w, r)
 	})
 }
 
-func TestAwaitReplacement(t *testing.T) {
+func TestCallWaitsBrieflyForAReplacementStream(t *testing.T) {
 	for name, tc := range map[string]struct {
 		upgrade, timeout, wantWait time.Duration
 		wantStream                 bool
@@ -178,7 +179,7 @@ func TestAwaitReplacement(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				transport := upgradingAfter(t, tc.upgrade)
+				transport := newTransportUpgradingAfter(t, tc.upgrade)
 				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
 				defer cancel()
 				start := time.Now()
