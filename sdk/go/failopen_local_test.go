@@ -90,7 +90,7 @@ func TestUnprotectedClaimsShareOneRunPerEventAndAttempt(t *testing.T) {
 	for _, id := range []string{"e", "f"} {
 		g := Grant{Consumer: "billing", EventID: id, AttemptID: attempt, Unprotected: true}
 		if err := c.Complete(t.Context(), g, Completion{}); err != nil {
-			t.Errorf("%s: %v", id, err)
+			t.Errorf("Complete(%s) = %v, want success", id, err)
 		}
 	}
 	if s := c.Unprotected(); s.Open != 0 || s.Waiting != 2 {

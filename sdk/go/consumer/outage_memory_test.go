@@ -15,7 +15,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// BenchmarkOutageMemory reports the live heap after an outage, divided by that after its first tenth.
+// Reports the live heap after an outage, divided by that after its first tenth.
 // A consumer loop and 16 direct callers share a client whose claims are applied, but get no response.
 func BenchmarkOutageMemory(b *testing.B) {
 	const tenth = 15 * time.Second

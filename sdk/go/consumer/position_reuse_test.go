@@ -19,7 +19,7 @@ import (
 )
 
 // logEntry is the raw message of a broker that reuses positions, as a recreated Kafka topic does.
-// Its stamp tells two messages at one offset apart.
+// Its stamp distinguishes two messages at one offset.
 type logEntry struct {
 	offset int
 	time   string
@@ -29,7 +29,7 @@ func (e logEntry) Stamp() string { return e.time }
 func (e logEntry) Moved() any    { return logEntry{e.offset + 1, e.time} }
 
 func offsetID(m *consumer.Message) (string, error) {
-	if e, ok := m.Raw.(entry); ok {
+	if e, ok := m.Raw.(logEntry); ok {
 		return strconv.Itoa(e.offset), nil
 	}
 	return "", fmt.Errorf("no offset in %v", m.Raw)
@@ -132,7 +132,7 @@ func TestChangedDigestIsNoReusedPosition(t *testing.T) {
 
 func TestProducerIDFromTheRawMessageIsNoPosition(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(entry).time[:1], nil }
+		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(logEntry).time[:1], nil }
 		r.start()
 		r.deliverAtOffsetZero("same", "t1", "t2")
 		r.deliverAtOffsetZero("other", "t3")

@@ -49,7 +49,7 @@ func TestPanicResponseAndLogHaveTheEventID(t *testing.T) {
 	}
 }
 
-// A description tells operators which request a record belongs to. It masks path segments that
+// A description shows operators which request a record belongs to. It masks path segments that
 // may be secret, and omits a key that contains a credential.
 func TestRecordDescriptionHasTheRouteAndKeyButNoSecrets(t *testing.T) {
 	t.Parallel()

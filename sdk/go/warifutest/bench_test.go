@@ -89,7 +89,7 @@ func cpuTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkClaim claims fresh events with one digest each.
+// Each claim is for a new event with one digest.
 func BenchmarkClaim(b *testing.B) {
 	for _, n := range []int{1, 16, 256} {
 		b.Run(strconv.Itoa(n)+"callers", func(b *testing.B) {
