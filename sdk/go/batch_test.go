@@ -74,6 +74,7 @@ func TestSingleClaimIsSentWithoutDelay(t *testing.T) {
 	})
 }
 
+// A few queued calls wait for more to join their batch, but for at most 20 ms.
 func TestShortQueueWaitsBrieflyForAStuckRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -217,7 +218,7 @@ func TestBatchesAreLimitedByItemCountAndSize(t *testing.T) {
 		want      int // the largest batch
 	}{
 		{"by items", 50, 0, 10, 10},
-		{"by bytes", 50, 100 << 10, 500, 10},
+		{"by bytes", 50, 100 << 10, 500, 10}, // about ten bodies of 100 KiB fill a request of 1 MiB
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -262,6 +263,7 @@ func TestSizeEstimatesAreNeverBelowTheEncodedSize(t *testing.T) {
 	s := newClaimSettings([]ClaimOption{WithLease(time.Hour + 1), WithWait(time.Second + 1)})
 	s.worker, s.traceID = strings.Repeat("w", 128), strings.Repeat("1", 32)
 	item.fill(&Event{}, &s, nil)
+	// The 8 bytes cover an item's tag and length in its batch.
 	if got, est := proto.Size(&item.request)+8, sizeOfClaim(&Event{}, &s, nil); got > est {
 		t.Errorf("claim without digests: %d bytes, estimated %d", got, est)
 	}
@@ -329,7 +331,7 @@ func testCanceledClaim(sent, callerID, notApplied bool, state warifuv1.State) fu
 		if !ok || !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnavailable) {
 			t.Errorf("Claim = %v, want an *Error for context.Canceled that is not ErrUnavailable", err)
 		} else if e.NotApplied != notApplied || errors.Is(err, ErrOutcomeUnknown) == notApplied {
-			t.Errorf("not applied: %v, want %v: %v", e.NotApplied, notApplied, err)
+			t.Errorf("NotApplied = %v, want %v, and an unknown outcome otherwise: %v", e.NotApplied, notApplied, err)
 		}
 		unblock()
 		wg.Wait()

@@ -114,8 +114,8 @@ func TestReusedRequestSendsOnlyTheCurrentCompletion(t *testing.T) {
 	var item completeItem
 	for _, c := range []struct {
 		done    Completion
-		omit    bool
-		omitted Omission
+		omit    bool     // the request must leave out the body
+		omitted Omission // the expected reason for a missing body
 	}{
 		{Completion{Outcome: Rejected, Body: []byte("body"), ContentType: "text/plain", Metadata: map[string]string{"a": "b"}}, true, TooLarge},
 		{Completion{}, false, NotOmitted},

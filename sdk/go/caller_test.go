@@ -44,11 +44,11 @@ func TestEachClaimCarriesItsOwnTrace(t *testing.T) {
 		switch n % 5 {
 		case 1: // a pooled request must not keep an earlier trace
 			ctx, want = t.Context(), ""
-		case 2:
+		case 2: // a waiting claim is not batched
 			opts = append(opts, WithWait(time.Second))
-		case 3:
+		case 3: // the option overrides the context's trace
 			opts, want = append(opts, WithTraceID(trace.TraceID{1})), trace.TraceID{1}.String()
-		case 4:
+		case 4: // a zero ID does not
 			opts = append(opts, WithTraceID(trace.TraceID{}))
 		}
 		if _, err := c.Claim(ctx, Event{Consumer: "billing", ID: strconv.Itoa(n)}, opts...); err != nil {

@@ -93,6 +93,8 @@ func TestSecondCloseSucceeds(t *testing.T) {
 	}
 }
 
+// The WithReconciled callback reports an event that ran unprotected, without a grant, in an outage.
+// It blocks here, so the second such run stays in the client's journal, and Close reports that.
 func TestCloseKeepsItsDeadlineWhileACallbackBlocks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +113,7 @@ func TestCloseKeepsItsDeadlineWhileACallbackBlocks(t *testing.T) {
 		f.endOutage()
 		<-called
 		deadline := time.Now().Add(time.Second)
-		clientHooks{}.CloseBy(c, deadline, true)
+		clientHooks{}.CloseBy(c, deadline, true) // sets the deadline of the next Close
 		err = c.Close()
 		if _, ok := errors.AsType[*JournaledError](err); !ok || !errors.Is(err, ErrUnavailable) || !time.Now().Equal(deadline) {
 			t.Errorf("Close returned %s after the deadline with %v, want a JournaledError and ErrUnavailable at the deadline", time.Since(deadline), err)
@@ -138,7 +140,7 @@ func TestSlowBackgroundRoundDoesNotUseUpTheCloseTimeout(t *testing.T) {
 		c, _ := newClientAndFake(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		stale, _ := c.Claim(t.Context(), event("stale"))
 		pending, _ := c.Claim(t.Context(), event("pending"))
-		stale.Grant.Fence++
+		stale.Grant.Fence++ // the server rejects this completion, and the sender logs that
 		log.block.Store(true)
 		c.pending.enqueue(&pendingCompletion{grant: stale.Grant})
 		time.Sleep(10 * time.Second)

@@ -17,7 +17,8 @@ import (
 )
 
 // dispositionCase is a row of the vectors that all SDKs share. It maps a decision or an error to
-// the action that a worker takes on the broker's message, and to the range of its delay.
+// the action that a worker takes on the broker's message, and to the range of its delay. To park a
+// message is to move it to a second queue, from which it is retried later.
 type dispositionCase struct {
 	Decision   string   `json:"decision"`
 	Outcome    string   `json:"outcome"`

@@ -29,6 +29,7 @@ func TestFailedCompletionIsResentWhileTheLeaseLasts(t *testing.T) {
 		"data loss from a proxy":   connect.NewError(connect.CodeDataLoss, "from a proxy"),
 		"unavailable from a proxy": connect.NewError(connect.CodeUnavailable, "from a proxy"),
 	} {
+		// The keys are how long the sends fail. Only the last outlasts the lease.
 		for down, want := range map[time.Duration]error{0: nil, fakeLease / 2: nil, 2 * fakeLease: ErrOutcomeUnknown} {
 			t.Run(name+" for "+down.String(), func(t *testing.T) {
 				t.Parallel()
@@ -52,7 +53,8 @@ func TestFailedCompletionIsResentWhileTheLeaseLasts(t *testing.T) {
 					if d := time.Since(start); d > fakeLease {
 						t.Errorf("tried for %s, beyond the lease", d)
 					}
-					// The bound is one round per half backoff, plus the retries that the retry budget allows.
+					// Rounds of sends are at least half of completeBackoff apart. The first send and the retries
+					// that the retry budget allows are added to those.
 					if got, most := f.rpcCount("BatchComplete"), int(fakeLease/(completeBackoff/2))+budgetTokens+1; got > most {
 						t.Errorf("%d sends, want at most %d", got, most)
 					}

@@ -48,6 +48,7 @@ func TestDoJSONReplaysTheValue(t *testing.T) {
 	})
 }
 
+// The event is complete, so its message is acknowledged although the result is not a receipt.
 func TestUnreadableStoredResultIsAckedWithoutRunningAgain(t *testing.T) {
 	t.Parallel()
 	stored := func(body, contentType string, omitted warifuv1.ResultOmitted) *warifuv1.Completion {
@@ -57,16 +58,16 @@ func TestUnreadableStoredResultIsAckedWithoutRunningAgain(t *testing.T) {
 	}
 	const notOmitted = warifuv1.ResultOmitted_RESULT_OMITTED_UNSPECIFIED
 	for name, done := range map[string]*warifuv1.Completion{
-		"not JSON":     stored("{", jsonType, notOmitted),
-		"another type": stored(`{"left":1,"tags":"none"}`, jsonType, notOmitted),
-		"text":         stored(`{"left":1}`, "text/plain", notOmitted),
-		"no type":      stored(`{"left":1}`, "", notOmitted),
-		"a bad type":   stored(`{"left":1}`, "application/json; ;", notOmitted),
-		"null":         stored("null", jsonType, notOmitted),
-		"too large":    stored("", jsonType, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE),
-		"shredded":     stored("", jsonType, warifuv1.ResultOmitted_RESULT_OMITTED_SHREDDED),
-		"empty":        stored("", jsonType, notOmitted),
-		"trailing":     stored(`{"left":1} {}`, jsonType, notOmitted),
+		"not JSON":       stored("{", jsonType, notOmitted),
+		"another type":   stored(`{"left":1,"tags":"none"}`, jsonType, notOmitted),
+		"text":           stored(`{"left":1}`, "text/plain", notOmitted),
+		"no type":        stored(`{"left":1}`, "", notOmitted),
+		"a bad type":     stored(`{"left":1}`, "application/json; ;", notOmitted),
+		"null":           stored("null", jsonType, notOmitted),
+		"too large":      stored("", jsonType, warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE),
+		"body destroyed": stored("", jsonType, warifuv1.ResultOmitted_RESULT_OMITTED_SHREDDED),
+		"empty":          stored("", jsonType, notOmitted),
+		"trailing":       stored(`{"left":1} {}`, jsonType, notOmitted),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -210,7 +210,7 @@ func TestRecycledRenewerRenewsTheNextLease(t *testing.T) {
 func TestRenewerIsNotRecycledAfterItsTimerFired(t *testing.T) {
 	t.Parallel()
 	for name, fire := range map[string]func(*leaseRenewer){
-		"the timer's function has not started": func(k *leaseRenewer) { k.mu.timer.Stop() },
+		"the timer's function has not started": func(k *leaseRenewer) { k.mu.timer.Stop() }, // to free, a stopped timer looks like one that has fired
 		"the timer was set again":              func(*leaseRenewer) { time.Sleep(fakeLease / 2) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -25,6 +25,7 @@ func TestResultHasAnExpiryOnlyIfTheServerStoredIt(t *testing.T) {
 		if r, err := c.Do(t.Context(), event("failed"), handlerReturning(Completion{}, errHandler)); !r.ExpiresAt.IsZero() {
 			t.Errorf("failed handler: Do = %+v, %v; want no expiry", r, err)
 		}
+		// During the outage, the client fails open: it runs the handler unprotected, without a grant.
 		f.startOutage()
 		unprotected, err := c.Do(t.Context(), event("alone"), handlerReturning(Completion{}, nil))
 		again, err2 := c.Do(t.Context(), event("alone"), mustNotRun(t))
@@ -35,7 +36,8 @@ func TestResultHasAnExpiryOnlyIfTheServerStoredIt(t *testing.T) {
 	})
 }
 
-// WithRejections also works with Do: on the first run, on a replay and while failing open.
+// WithRejections declares error types that are stored as an event's permanent outcome. That also
+// works with Do: on the first run, on a replay and while failing open.
 func TestDoTreatsDeclaredErrorTypesAsRejections(t *testing.T) {
 	t.Parallel()
 	sold := &soldOutError{Item: "snack"}

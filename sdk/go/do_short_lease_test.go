@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// A lease is short if less than three request timeouts (15s by default) remain of it. The client
+// hedges the renewal of a short lease: it sends another request every 500 ms until one succeeds.
+
 // freezeFirst makes the first n requests of the RPC hang, as those do that reach a frozen server.
 func freezeFirst(f *fakeServer, method string, n int64) {
 	var sent atomic.Int64
@@ -38,6 +41,7 @@ func workFor(t *testing.T, c *Client, id string, lease, duration time.Duration) 
 
 func TestShortLeaseSurvivesRenewalsThatHang(t *testing.T) {
 	t.Parallel()
+	// The keys are leases, and the values are how many renewal requests hang.
 	for lease, frozen := range map[time.Duration]int64{2 * time.Second: 1, 5 * time.Second: 4, 10 * time.Second: 9} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := newClientAndFake(t)
@@ -83,6 +87,8 @@ func TestShortLeaseDoesNotQueueBehindLongLeases(t *testing.T) {
 
 func TestOnlyAShortLeaseHedgesItsRenewal(t *testing.T) {
 	t.Parallel()
+	// The keys are the time left of the lease, and the values the expected requests. A short lease gets
+	// one at the start and 9 hedges within the timeout of 4.9s. An expired lease gets no hedge.
 	for left, want := range map[time.Duration]int{20 * time.Second: 1, 10 * time.Second: 10, 0: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithTimeout(4900*time.Millisecond))

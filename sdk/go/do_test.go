@@ -213,7 +213,7 @@ func TestRenewalsKeepTheLeaseOfALongHandler(t *testing.T) {
 		if err != nil || !r.Applied {
 			t.Errorf("Do = %+v, %v; want it applied", r, err)
 		}
-		// The client renews every third of the lease, with 20% jitter.
+		// The client renews every 10s, with 20% jitter. In 300s, that is 300/12 to 300/8 times.
 		if got, low, high := f.mu.extends, 25, 38; got < low || got > high {
 			t.Errorf("%d extensions in %s of a lease of %s, want %d-%d", got, work, fakeLease, low, high)
 		}
@@ -436,7 +436,7 @@ func TestOversizedResultIsStoredAsAHashOnly(t *testing.T) {
 		name    string
 		bytes   int
 		omitted Omission
-		sends   int
+		sends   int // 2 if only the server knows that the result is too large
 	}{
 		{"at the consumer's limit", fakeResultMax, NotOmitted, 1},
 		{"over the consumer's limit", fakeResultMax + 1, TooLarge, 2},

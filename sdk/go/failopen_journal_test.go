@@ -14,6 +14,9 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
+// A client that fails open runs events unprotected, without a grant, during an outage. It keeps each
+// run in a journal until a Reconcile call has reported it. A local decision comes from that journal.
+
 // withoutReconcile keeps runs in the journal while the server grants claims.
 func withoutReconcile(_ context.Context, rpc string) error {
 	if rpc == "Reconcile" {
@@ -29,7 +32,7 @@ func TestJournaledRunBlocksDuplicatesAfterARestart(t *testing.T) {
 	for name, tt := range map[string]struct {
 		policy  warifuv1.OnUnavailable // unspecified: not fetched yet
 		opts    []Option
-		stopped time.Duration
+		stopped time.Duration // the time between the two clients
 	}{
 		"policy not fetched": {},
 		"policy now closed":  {policy: serverClosed},
@@ -52,7 +55,8 @@ func TestJournaledRunBlocksDuplicatesAfterARestart(t *testing.T) {
 					f.delayPolicy(time.Second, tt.policy, nil)
 					return f
 				}, append(tt.opts, journal)...)
-				noCommonScheme := InProgress // only the policy can decide
+				// The last claim has no digest. Only the policy can make that a mismatch, so without one it must wait.
+				noCommonScheme := InProgress
 				if tt.policy != 0 {
 					fetchPolicy(t, c)
 					noCommonScheme = Mismatch

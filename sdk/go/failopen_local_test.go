@@ -16,6 +16,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/leases"
 )
 
+// A client that fails open runs events unprotected, without the server's grant, during an outage. Each
+// run is open until it ends, and then waits in a journal until a Reconcile call has reported it.
+
 // During an outage, a delivery finds no local trace of its event and then takes the local lease.
 // The test runs a rival delivery exactly between these two steps.
 func TestUnprotectedClaimSeesARivalThatRacesAhead(t *testing.T) {
@@ -87,6 +90,7 @@ func TestUnprotectedClaimsShareOneRunPerEventAndAttempt(t *testing.T) {
 	if s := c.Unprotected(); s.Open != 2 || s.Waiting != 0 {
 		t.Errorf("stats = %+v, want 2 open runs", s)
 	}
+	// Both runs are still open, so each can be completed.
 	for _, id := range []string{"e", "f"} {
 		g := Grant{Consumer: "billing", EventID: id, AttemptID: attempt, Unprotected: true}
 		if err := c.Complete(t.Context(), g, Completion{}); err != nil {

@@ -13,11 +13,14 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// A client that fails open runs events unprotected, without a grant, during an outage. Each run is
+// open until it ends, and then waits until it is reconciled: reported in a Reconcile call.
+
 // The client backs off from a run that the server keeps refusing, and reconciles it once the
 // server accepts it.
 func TestRefusedRunDoesNotBlockReconcilingOthers(t *testing.T) {
 	t.Parallel()
-	const runs = 2*reconcileItems + 7
+	const runs = 2*reconcileItems + 7 // three requests' worth
 	for name, tt := range map[string]struct {
 		item        *warifuv1.ItemError // the error of each stuck run
 		whole       connect.Code        // or the error of each request that contains one

@@ -19,6 +19,10 @@ import (
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 )
 
+// A client that fails open runs events unprotected, without a grant, during an outage. It keeps each
+// run in a journal, and reconciles it with the server afterwards. A settlement is the server's verdict
+// on a run. A finding reports to operators that an event ran twice, or may do so.
+
 // reconciledLog collects the reports that the WithReconciled callback receives.
 type reconciledLog struct {
 	mu  sync.Mutex
@@ -80,10 +84,12 @@ func TestCallbackAndStatsReportEachRunsSettlement(t *testing.T) {
 		f.mu.records["2"] = &fakeRecord{state: warifuv1.State_STATE_IN_PROGRESS, attempt: "another"}
 		f.mu.Unlock()
 		requests := f.rpcCount("Reconcile")
+		// The backoff between requests grows to 2.5s to 5s. The first few requests come sooner.
 		if most := int(10*time.Minute/(reconcileBackoffMax/2)) + 20; requests > most || requests < 100 {
 			t.Errorf("%d Reconcile requests in 10 min, want 100 to %d", requests, most)
 		}
 		endOutageAndAwaitReconcile(t, c, f)
+		// These are the settlements of the events 0, 1, 2 and "failed", whose outcome is unknown.
 		want := []Settlement{RunRecorded, RanTwice, MayRunTwice, UnknownRun}
 		got := reports.list()
 		for i, report := range got {
@@ -121,7 +127,8 @@ func TestSettlementNamesMatchTheProtocol(t *testing.T) {
 func TestEveryRunIsReconciledOnceInBoundedBatches(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		runs, bytes, batchMax int
+		runs, bytes int // the number of runs, and the size of each result
+		batchMax    int // 500 items, or as many results of 200 KiB as fit in 1 MiB
 	}{"items": {1203, 0, 500}, "bytes": {12, 200 << 10, 5}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -300,6 +307,7 @@ func TestCloseReconcilesRunsOrReportsThoseLeft(t *testing.T) {
 				c, f := newUnclosedFailOpenClient(t, WithCloseTimeout(3*time.Second))
 				f.setBeforeRPC(fail)
 				runUnprotected(t, c, 2, Completion{})
+				// This third run never ends.
 				if _, err := c.Claim(t.Context(), event("open")); err != nil {
 					t.Fatal(err)
 				}

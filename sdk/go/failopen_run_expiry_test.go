@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// A client that fails open issues unprotected grants itself during an outage. While one lasts, the
+// client decides InProgress for its event. It expires like a lease, after at least fallbackLease (30s).
+
 // claimUnprotected starts an outage, and claims the event "e" during it.
 func claimUnprotected(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) Grant {
 	t.Helper()
@@ -49,9 +52,9 @@ func TestUnendedUnprotectedGrantIsReportedAndFreesItsEvent(t *testing.T) {
 func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		lease   time.Duration   // of the claim
-		extends []time.Duration // one each 20 s
-		want    time.Duration
+		lease   time.Duration   // requested by the claim
+		extends []time.Duration // the leases requested by Extend calls 20s apart; 0 is the default
+		want    time.Duration   // the expiry, counted from the claim
 	}{
 		"long lease":                   {lease: time.Hour, want: time.Hour},
 		"lease below the default":      {lease: time.Second, want: fallbackLease},

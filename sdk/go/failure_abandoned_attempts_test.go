@@ -19,7 +19,8 @@ import (
 // call. The fake rejects that report like an older server, so these tests cover the fallback: the
 // client repeats the claim and releases its grant. Package warifutest tests the real server.
 
-// loseClaim claims event "e" under the Hold policy. The server applies the claim, but the reply is lost.
+// loseClaim claims event "e". The server applies the claim, but the reply is lost. The event has the
+// Hold policy, so an expired lease puts it in doubt and allows no takeover.
 func loseClaim(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	t.Helper()
 	f.afterRPC = func(string) error { return connect.NewError(connect.CodeUnavailable, "lost") }
@@ -78,7 +79,7 @@ func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f)
-		f.record("e").attempt = uuid.NewString()
+		f.record("e").attempt = uuid.NewString() // another attempt now holds the event
 		for range 3 {
 			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
 				t.Fatalf("Claim = %s, %v; want InProgress", claim.Decision, err)
@@ -139,6 +140,7 @@ func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 			f.record("e").attempt = uuid.NewString()
 		},
 	} {
+		// Without a release, the event stays in progress, and is in doubt once its lease has expired.
 		for delay, want := range map[time.Duration]Decision{5 * time.Second: InProgress, 2 * fakeLease: InDoubt} {
 			synctest.Test(t, func(t *testing.T) {
 				c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
@@ -155,6 +157,7 @@ func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 
 func TestFailedReleaseIsResent(t *testing.T) {
 	t.Parallel()
+	// The release is resent in the background, before the next claim of the event, or by Close.
 	for _, when := range []string{"background", "redelivery", "close"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
@@ -191,7 +194,7 @@ func TestAbandonedAttemptsAreBoundedInCountAndAge(t *testing.T) {
 	start := time.Now()
 	acknowledged := &abandonedAttempt{eventID: "e", addedAt: start}
 	add(acknowledged)
-	table.reschedule(acknowledged, false, start)
+	table.reschedule(acknowledged, false, start) // as after the server's first response
 	for add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
 	}
 	if n := table.queue.Len(); n != abandonedMax {

@@ -33,6 +33,7 @@ func clientWithPendingCompletion(t *testing.T, code connect.Code) (*Client, *fak
 
 func TestCloseReportsUnrecordedCompletions(t *testing.T) {
 	t.Parallel()
+	// Close keeps resending until its timeout during an outage, but gives up at once on a rejected key.
 	for code, want := range map[connect.Code]time.Duration{connect.CodeUnavailable: closeDefault, connect.CodeUnauthenticated: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := clientWithPendingCompletion(t, code)
@@ -78,6 +79,7 @@ func TestEveryBlockedCompletionIsResentInTime(t *testing.T) {
 				})
 			})
 		}
+		// The events are now granted. From here on, the server refuses every completion.
 		time.Sleep(time.Second)
 		sends := map[string]int{}
 		f.mu.Lock()
@@ -111,6 +113,7 @@ func TestOverloadedReleasesAreResentOneAtATime(t *testing.T) {
 		for i := range 100 {
 			c.releases.enqueue(&pendingCompletion{grant: Grant{Consumer: "c", EventID: strconv.Itoa(i)}})
 		}
+		// Jitter shortens the interval between rounds by up to half.
 		time.Sleep(10 * resendInterval)
 		if sent := f.rpcCount("Release"); sent < 10 || sent > 20 {
 			t.Errorf("%d releases in 10 to 20 rounds, want one in each round", sent)
@@ -123,6 +126,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	t.Parallel()
 	r := newResender(resendPolicy{})
 	r.queue.Stop()
+	// The metadata of 4000 bytes cannot be omitted, so it eventually fills the queue.
 	done := preparedCompletion{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
 	n := 0
 	for ; n < pendingBytesMax/4000; n++ {

@@ -15,6 +15,9 @@ import (
 	"github.com/warifu/warifu/internal/backoff"
 )
 
+// During an outage, a consumer's policy either fails closed, with an error, or fails open: the event
+// runs unprotected, without a grant, unless the client's local cache shows that it is a duplicate.
+
 // delayPolicy makes GetPolicy return the failure policy on, or err, after the delay d.
 func (f *fakeServer) delayPolicy(d time.Duration, on warifuv1.OnUnavailable, err error) {
 	f.setGetPolicy(func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error) {
@@ -34,8 +37,8 @@ func TestEventsBeforeThePolicyArrivesAreCachedForAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		client  FailurePolicy
-		err     error // the error of GetPolicy
-		cached  bool
+		err     error         // the error of GetPolicy
+		cached  bool          // the client is expected to cache the events
 		latency time.Duration // of each request
 		after   time.Duration // the time from the start of the outage to the duplicate
 		want    Decision

@@ -20,6 +20,12 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// During an outage, a consumer's policy either fails closed, with an error, or fails open: the event
+// runs unprotected, without the server's grant. The client keeps each such run in a journal, and later
+// reconciles it: it reports the run, with the evidence RAN or MAY_HAVE_RUN. A local decision is one
+// that the client made without the server.
+
+// fakeWindow is the redelivery window, within which an event can arrive again.
 const fakeWindow = 4 * time.Hour
 
 // newFailOpenClient returns a client that has fetched a FAIL_OPEN policy, and does not retry.
@@ -307,7 +313,7 @@ func TestCachedCompletionsCatchDuplicatesDuringAnOutage(t *testing.T) {
 		"recorded":                    {before: completeByRecord(done), e: eventWithDigest("e", "three"), want: Duplicate, body: "42"},
 		"completed by another client": {before: completeByAnotherClient(done), e: eventWithDigest("e", "three"), want: Duplicate, body: "42"},
 		"rejected":                    {before: completeByDo(Completion{Outcome: Rejected}), e: eventWithDigest("e", "three"), want: Duplicate},
-		"large":                       {before: completeByDo(large), e: eventWithDigest("e", "three"), want: Duplicate, omit: BatchBudget},
+		"large":                       {before: completeByDo(large), e: eventWithDigest("e", "three"), want: Duplicate, omit: BatchBudget}, // cached without its body
 		"other content":               {before: completeByDo(done), e: eventWithDigest("e", "four"), want: Mismatch},
 		"no common scheme":            {before: completeByDo(done), e: event("e"), want: Mismatch},
 		"another event":               {before: completeByDo(done), e: eventWithDigest("f", "three"), want: Unprotected},
@@ -411,9 +417,9 @@ func TestEventThatThisClientHoldsDoesNotRunUnprotected(t *testing.T) {
 	t.Parallel()
 	complete := func(ctx context.Context, c *Client, g Grant) error { return c.Complete(ctx, g, Completion{}) }
 	for name, tt := range map[string]struct {
-		granted bool // before the outage
-		wait    time.Duration
-		end     func(context.Context, *Client, Grant) error
+		granted bool                                        // before the outage
+		wait    time.Duration                               // between the two claims
+		end     func(context.Context, *Client, Grant) error // ends the first grant, if set
 		want    Decision
 	}{
 		"granted":                 {granted: true, want: InProgress},
@@ -537,6 +543,7 @@ func TestRepeatedUnprotectedClaimGetsTheSameRun(t *testing.T) {
 	})
 }
 
+// A server whose store is down can itself respond UNPROTECTED.
 func TestServersUnprotectedDecisionRunsUnlessTheClientFailsClosed(t *testing.T) {
 	t.Parallel()
 	respondUnprotected := func(m proto.Message) {
@@ -591,6 +598,7 @@ func TestFullJournalFailsClosedUntilItHasSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFailOpenClient(t, WithJournal("", 2<<20))
 		f.startOutage()
+		// Runs that never end fill the journal.
 		full := (*Error)(nil)
 		n := 0
 		for ; n < 100000 && full == nil; n++ {
@@ -606,6 +614,7 @@ func TestFullJournalFailsClosedUntilItHasSpace(t *testing.T) {
 		if _, err := c.Do(t.Context(), event("late"), mustNotRun(t)); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("Do with a full journal = %v, want ErrUnavailable", err)
 		}
+		// The server is back, but the open runs still fill the journal.
 		f.endOutage()
 		time.Sleep(10 * time.Second) // lets the circuit breaker allow a probe
 		claimsFailClosed := func(id string) bool {
@@ -619,6 +628,7 @@ func TestFullJournalFailsClosedUntilItHasSpace(t *testing.T) {
 		if !claimsFailClosed("while full") {
 			t.Error("the claim did not specify FAIL_CLOSED while the journal was full")
 		}
+		// Releasing the runs frees the space.
 		for _, g := range c.unprotected.openGrants() {
 			if err := c.Release(t.Context(), g); err != nil {
 				t.Fatal(err)

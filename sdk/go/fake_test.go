@@ -41,30 +41,30 @@ type fakeServer struct {
 	// editReply changes a reply before it is sent.
 	editReply func(proto.Message)
 	// getPolicy handles GetPolicy, which clients call in the background. The hooks above do not
-	// apply to it. By default, every consumer fails closed and regrants an expired lease.
+	// apply to it. By default, every consumer fails closed, and an expired lease can be taken over.
 	getPolicy func(ctx context.Context, consumer string) (*warifuv1.GetPolicyResponse, error)
 
 	mu struct {
 		sync.Mutex
 		records        map[string]*fakeRecord
 		fence          int64
-		rpcs           map[string]int      // by method
-		batchSizes     []int               // size of each BatchClaim request
-		attempts       map[string][]string // attempt IDs by event, one for each claim received
-		failClosed     map[string]bool     // events whose last claim specified FAIL_CLOSED
-		runs           []*warifuv1.ReconcileItem
-		reconcileSizes []int // size of each Reconcile request that was applied
-		extends        int
+		rpcs           map[string]int            // by method
+		batchSizes     []int                     // size of each BatchClaim request
+		attempts       map[string][]string       // attempt IDs by event, one for each claim received
+		failClosed     map[string]bool           // events whose last claim specified FAIL_CLOSED
+		runs           []*warifuv1.ReconcileItem // the Reconcile items that were applied
+		reconcileSizes []int                     // size of each Reconcile request that was applied
+		extends        int                       // Extend items that were applied
 	}
 }
 
 type fakeRecord struct {
 	state      warifuv1.State
 	attempt    string
-	count      uint32
+	count      uint32 // attempts so far
 	fence      int64
 	leaseUntil time.Time
-	hold       bool
+	hold       bool // an expired lease puts the event in doubt, and allows no takeover
 	digest     []byte
 	completion *warifuv1.Completion
 }
@@ -256,6 +256,7 @@ func (f *fakeServer) BatchComplete(ctx context.Context, r *warifuv1.BatchComplet
 
 const fakeResultMax = 256 << 10
 
+// refuse returns the error of a completion that failItem fails, or whose result is too large.
 func (f *fakeServer) refuse(r *warifuv1.CompleteRequest) *warifuv1.ItemError {
 	if f.failItem != nil {
 		if fault := f.failItem(r.GetEventId()); fault != nil {
@@ -330,6 +331,7 @@ func (f *fakeServer) Release(ctx context.Context, r *warifuv1.ReleaseRequest) (*
 	})
 }
 
+// Reconcile records the runs that a client made without a grant during an outage.
 func (f *fakeServer) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest) (*warifuv1.ReconcileResponse, error) {
 	return serve(ctx, f, "Reconcile", func() *warifuv1.ReconcileResponse {
 		f.mu.reconcileSizes = append(f.mu.reconcileSizes, len(r.GetItems()))
@@ -355,6 +357,7 @@ func (f *fakeServer) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
 	return f.failReconcileItem(r)
 }
 
+// reconcile compares a run with the event's record. A conflict gets a finding, a report for operators.
 func (f *fakeServer) reconcile(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
 	f.mu.runs = append(f.mu.runs, proto.CloneOf(r))
 	rec, ran := f.mu.records[r.GetEventId()], r.GetEvidence() == warifuv1.Evidence_EVIDENCE_RAN
@@ -417,6 +420,7 @@ func (f *fakeServer) GetPolicy(ctx context.Context, r *warifuv1.GetPolicyRequest
 	return getPolicy(ctx, r.GetConsumer())
 }
 
+// fakeRefresh is the interval at which the fake has clients fetch a policy again.
 const fakeRefresh = 20 * time.Second
 
 func policyOf(consumer, version string, on warifuv1.OnUnavailable) *warifuv1.GetPolicyResponse {

@@ -15,6 +15,9 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
+// During an outage, failing open runs events unprotected, without a grant, and failing closed returns
+// an error. Under Hold, an expired lease blocks its event instead of allowing a takeover.
+
 const (
 	serverOpen   = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_OPEN
 	serverClosed = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
@@ -82,6 +85,7 @@ func TestPolicyIsRefreshed(t *testing.T) {
 				t.Fatalf("%s after the change to version %s, the policy is %+v; want that version, failing closed", fakeRefresh, version, p)
 			}
 		}
+		// Jitter allows two fetches in each of the 28 intervals, after the first fetch.
 		if got, most := f.rpcCount("GetPolicy"), 28*2+1; got > most {
 			t.Errorf("%d fetches, want at most %d", got, most)
 		}
@@ -228,7 +232,7 @@ func TestPolicyCacheIsBoundedAndEvictsIdleConsumers(t *testing.T) {
 			t.Errorf("consumer beyond the limit: Policy = %+v, %v; want FailOpen from one direct fetch", p, err)
 		}
 		// One consumer stays in use. The others are evicted when their next refresh is due.
-		for range 7 {
+		for range 7 { // 105 minutes: policyIdle is an hour
 			time.Sleep(policyIdle / 4)
 			if _, err := c.Claim(t.Context(), Event{Consumer: "c0", ID: "e"}); err != nil {
 				t.Fatal(err)

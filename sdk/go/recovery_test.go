@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// Under the Hold policy, an expired lease puts its event in doubt. With WithRecovery, a later
+// delivery looks up whether the effect happened, once recoveryDelay has passed since the expiry.
 const recoveryLease, recoveryDelay = 30 * time.Second, time.Minute
 
 var errProvider = errors.New("the provider failed")
@@ -22,9 +24,9 @@ type paymentTest struct {
 	server           *warifutest.Server
 	client           *warifu.Client
 	event            warifu.Event
-	first            warifu.Grant
+	first            warifu.Grant // of the attempt whose lease expired
 	receipt          warifu.Completion
-	charges, lookups int
+	charges, lookups int // a case sets charges to 1 if the first attempt charged the card
 	chargeErr        error
 	lookupErr        error
 	duringLookup     func() // runs once, after the lookup has read the provider's state
@@ -130,14 +132,15 @@ func TestRecoveryLookupResolvesDoubtWithoutChargingTwice(t *testing.T) {
 			p.deliver(nil, 1, completed)
 		},
 		"lost grant": func(p *paymentTest) {
-			p.duringLookup = func() { p.server.LoseReplies(1, warifutest.CallClaim) }
+			p.duringLookup = func() { p.server.LoseReplies(1, warifutest.CallClaim) } // the reply that grants the rerun
 			p.deliver(nil, 1, completed)
 		},
 		"lost confirmation": func(p *paymentTest) {
-			p.charges, p.duringLookup = 1, func() { p.server.LoseReplies(1, warifutest.CallClaim) }
+			p.charges, p.duringLookup = 1, func() { p.server.LoseReplies(1, warifutest.CallClaim) } // the reply that confirms the found result
 			p.deliver(nil, 1, completed)
 		},
 		"AttemptsMax stops runs but not results": func(p *paymentTest) {
+			// Two more attempts without an outcome reach the limit of 3.
 			for range 2 {
 				_, _ = p.client.Claim(p.Context(), p.event, warifu.WithRecovery(0, p.lookup))
 				p.server.Clock.Advance(time.Hour)

@@ -28,6 +28,7 @@ func TestMismatchedOrIncompleteClaimReplyIsRejected(t *testing.T) {
 			}
 		}
 	}
+	// Each row names the part of the reply that is wrong.
 	for name, edit := range map[string]func(proto.Message){
 		"consumer":      claim(func(r *warifuv1.ClaimResponse) { r.Consumer = other }),
 		"event":         claim(func(r *warifuv1.ClaimResponse) { r.EventId = other }),

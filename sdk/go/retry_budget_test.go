@@ -27,14 +27,15 @@ func TestCompletionBackoffDoublesAndFitsInTheLease(t *testing.T) {
 		retryAfter, leaseLeft time.Duration // the server's delay, and the time left of the lease
 		want                  time.Duration // 0: no further round
 	}{
+		// The backoff is 2s and doubles up to 8s. A spread of 0 halves it.
 		{0, 0, 0, time.Hour, completeBackoff / 2},
 		{0, 1, 0, time.Hour, completeBackoff},
 		{1, 1, 0, time.Hour, 2 * completeBackoff},
 		{2, 0, 0, time.Hour, 2 * completeBackoff},
 		{2, 1, 0, time.Hour, completeBackoffMax},
 		{1 << 40, 1, 0, time.Hour, completeBackoffMax},
-		{9, 1, 0, 6 * time.Second, 3 * time.Second}, // at most half of the time left
-		{9, 0, 0, time.Second, 500 * time.Millisecond},
+		{9, 1, 0, 6 * time.Second, 3 * time.Second},    // at most half of the time left
+		{9, 0, 0, time.Second, 500 * time.Millisecond}, // but at least 1s before the spread
 		{9, 1, 0, time.Second, 0},
 		{0, 0, time.Minute, time.Hour, time.Minute},
 		{0, 0, time.Minute, time.Minute, 0},
@@ -107,6 +108,7 @@ func TestRetriesAddLittleLoadDuringAnOutage(t *testing.T) {
 	}
 }
 
+// testLoadDuringOutage calls Do rate times a second: before, during and after an outage.
 func testLoadDuringOutage(t *testing.T, fail func(context.Context) error, rate int) {
 	t.Helper()
 	o := &outageCounter{sent: map[string]bool{}}
@@ -121,6 +123,7 @@ func testLoadDuringOutage(t *testing.T, fail func(context.Context) error, rate i
 		return nil
 	}
 	n := 0
+	// work starts new events for the given time, and returns how many of them failed.
 	work := func(length time.Duration) (failed int) {
 		var (
 			events sync.WaitGroup
@@ -164,6 +167,7 @@ func testLoadDuringOutage(t *testing.T, fail func(context.Context) error, rate i
 	time.AfterFunc(time.Second/2, func() { setDown(true) })
 	time.AfterFunc(30*time.Second+time.Second/2, func() { setDown(false) })
 	work(32 * time.Second)
+	// The items are the claims and completions that the client had to send during the outage.
 	items := o.asked + o.completions
 	t.Logf("of %d items %d were sent %d times", items, o.first, o.first+o.more)
 	if most := 1.2 * float64(items); float64(o.first+o.more) > most || o.more == 0 {

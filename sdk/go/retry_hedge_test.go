@@ -69,6 +69,7 @@ func TestOnlySlowLookupsAreHedged(t *testing.T) {
 			})
 		})
 	}
+	// A claim is never hedged, and hedging does not hide a lookup's error.
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t, WithHedging(delay), WithRetry(RetryPolicy{Tries: 1}))
 		f.beforeRPC = func(context.Context, string) error { time.Sleep(slow); return nil }

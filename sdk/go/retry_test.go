@@ -205,6 +205,7 @@ func TestCancellationDuringBackoffKeepsTheLastError(t *testing.T) {
 	})
 }
 
+// The retry budget starts with budgetTokens retries for all calls together.
 func TestRetryBudgetRunsOutAndSuccessesRefillIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -225,7 +226,7 @@ func TestRetryBudgetRunsOutAndSuccessesRefillIt(t *testing.T) {
 		if got := f.rpcCount("BatchClaim"); got != calls+budgetTokens {
 			t.Errorf("%d calls to a dead server made %d requests, want %d", calls, got, calls+budgetTokens)
 		}
-		// Ten successes earn one retry.
+		// Each success earns a tenth of a retry. Eleven cover the rounding error.
 		down = false
 		for i := range 11 {
 			if _, err := c.Claim(t.Context(), event("up"+strconv.Itoa(i))); err != nil {

@@ -87,9 +87,9 @@ func TestWaitingClaimsUndeliveredGrantIsReleased(t *testing.T) {
 		name    string
 		lost    error // replaces the response; with nil, the caller cancels
 		opts    []ClaimOption
-		record  bool
-		state   warifuv1.State
-		repeats int // repeated claims
+		record  bool           // calls Record, which claims and completes at once
+		state   warifuv1.State // the event's final state
+		repeats int            // repeated claims
 	}{
 		{name: "the caller canceled", state: warifuv1.State_STATE_RELEASED, repeats: 1},
 		{name: "the response was lost", lost: connect.NewError(connect.CodeUnavailable, "reset by peer"), state: warifuv1.State_STATE_RELEASED, repeats: 1},

@@ -28,8 +28,8 @@ func outageKinds(t *testing.T) map[string]func(*fakeServer) {
 	}
 }
 
-// Once the circuit breaker is open, claims fail open or closed immediately, and only a few probes
-// are sent. The first response closes the breaker.
+// Once the circuit breaker is open, claims immediately fail open (run unprotected, without a grant)
+// or fail closed, and only a few probes are sent. The first response closes the breaker.
 func TestOpenBreakerDecidesClaimsWithoutSendingThem(t *testing.T) {
 	t.Parallel()
 	for name, startOutage := range outageKinds(t) {
@@ -44,6 +44,7 @@ func TestOpenBreakerDecidesClaimsWithoutSendingThem(t *testing.T) {
 						synctest.Wait()
 					}
 					startOutage(f)
+					// The first 15s open the breaker. Of the 600 claims in the next minute, only probes are sent.
 					claimDuringOutage(t, c, "a", 15*time.Second, timeoutDefault*2, failOpen)
 					before := f.rpcCount("BatchClaim")
 					slow := claimDuringOutage(t, c, "b", time.Minute, 0, failOpen)
@@ -136,7 +137,8 @@ func TestOpenBreakerBlocksOnlyClaims(t *testing.T) {
 	})
 }
 
-// A refusal or an overload shows that the server works.
+// A refusal or an overload shows that the server works. A row's failsOpen marks an outage error. Each
+// error is tried for a whole request and for one item.
 func TestOnlyOutageErrorsOpenTheBreaker(t *testing.T) {
 	t.Parallel()
 	for _, row := range claimErrorCases(t) {

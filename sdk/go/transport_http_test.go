@@ -136,7 +136,7 @@ func TestResponseFromAnotherKindOfServerHasAnUnknownOutcome(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		h    http.HandlerFunc
-		want error
+		want error // nil accepts any error
 	}{
 		{"login page", page(200, "text/html", "<html>"), ErrReply},
 		{"empty success", page(200, "application/proto", ""), ErrReply},

@@ -19,8 +19,8 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
-// failOpenVectors are the cases that all SDKs share. Opens means that a FAIL_OPEN consumer's handler
-// runs unprotected.
+// failOpenVectors are the cases that all SDKs share. Opens means that the client fails open: it runs
+// the handler without a grant, as a FAIL_OPEN policy allows during an outage.
 type failOpenVectors struct {
 	Format int
 	Errors []struct {
@@ -154,9 +154,9 @@ func (f *fakeServer) deliverWithState(t *testing.T, c *Client, seen string) {
 	f.mu.Unlock()
 	handler := mustNotRun(t)
 	switch seen {
-	case "RELEASED":
+	case "RELEASED": // the client gets a grant and releases it
 		seen, handler = "GRANTED", handlerReturning(Completion{}, Retryable(os.ErrClosed))
-	case "PENDING":
+	case "PENDING": // the handler runs, but its completion cannot be stored
 		seen, handler = "GRANTED", handlerReturning(Completion{}, nil)
 		f.setBeforeRPC(func(_ context.Context, rpc string) error {
 			if rpc == "BatchComplete" {

@@ -20,7 +20,7 @@ import (
 type refusal struct {
 	Name       string `json:"name"`
 	Call       string `json:"call"`
-	Set        string `json:"set"`
+	Set        string `json:"set"` // the argument that Text, Times, Number or IllFormed replaces
 	Text       string `json:"text"`
 	Times      int    `json:"times"`
 	Number     int64  `json:"number"`

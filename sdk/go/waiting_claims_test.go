@@ -11,7 +11,8 @@ import (
 )
 
 // Both claims time out, as on a dead connection. The first one's retry then waits on the server,
-// so no response shows that the server is healthy before the second one times out.
+// so no response shows that the server is healthy before the second one times out. The client must
+// still retry it rather than fail open, which would run an event that another worker holds.
 func TestWaitingClaimsOnOneDeadConnectionDoNotFailOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

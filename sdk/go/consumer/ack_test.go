@@ -29,6 +29,7 @@ func (b editingBroker) Fetch(ctx context.Context, limit int, deliver func(consum
 	})
 }
 
+// scriptedReceipt replaces the calls that acknowledge a delivery.
 type scriptedReceipt struct {
 	consumer.Receipt
 	ack        func(context.Context) error
@@ -39,6 +40,7 @@ func (r scriptedReceipt) Ack(ctx context.Context, _ *warifu.Stored) error { retu
 
 func (r scriptedReceipt) AckRevoked(_ context.Context, result *warifu.Stored) { r.ackRevoked(result) }
 
+// The messages are 10s apart, so a deadline left over from an earlier acknowledgement would be shorter.
 func TestEveryAcknowledgementHasItsFullTimeout(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		var acks atomic.Int32

@@ -33,6 +33,7 @@ func TestHandlerTimeoutIsAFailure(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {
 				r.cfg.HandlerTimeout, r.cfg.MaxAttempts = time.Second, 2
 				r.makeHandlerHang(cancellable)
+				// One message in ten hangs: 20 beside the 180 healthy ones.
 				for i, id := range numberedIDs("e", 180) {
 					if i%9 == 0 {
 						r.send("hung" + id)
@@ -96,6 +97,7 @@ func TestLogLinesNameTheEventUnlessIDsAreHidden(t *testing.T) {
 				r.server.Consumer("orders", warifutest.Policy{Hold: true})
 				r.cfg.HideEventIDs, r.cfg.MaxAttempts = hide, 5
 				r.failHandlerFor("", forever, warifu.Retryable(errHandler))
+				// An expired lease under Hold puts this event in doubt, so its message is parked in a retry queue.
 				r.claimElsewhere("secret-parked")
 				elapse(time.Minute)
 				r.sendKeyed("k", "secret-poison", "secret-parked")

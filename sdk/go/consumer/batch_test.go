@@ -21,6 +21,9 @@ var (
 	errAny          = errors.New("any error")
 )
 
+// A Batch processes the messages of one invocation of a serverless function, within its deadline.
+// Under the Hold policy, an expired lease puts its event in doubt, and allows no takeover.
+
 // functionInstance is one instance of a serverless function, on virtual time.
 type functionInstance struct {
 	t       *testing.T
@@ -28,7 +31,7 @@ type functionInstance struct {
 	link    *warifutest.Link
 	client  *warifu.Client
 	cfg     consumer.BatchConfig
-	timeout time.Duration
+	timeout time.Duration // of each invocation
 	thaw    chan struct{} // resumes a handler that hangs
 
 	mu      sync.Mutex
@@ -129,6 +132,7 @@ func TestBatchReturnsAnErrorForEachUnfinishedMessage(t *testing.T) {
 	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.Skip = func(m *consumer.Message) bool { return m.ID == "skip" }
 		f.invoke("a/10s a a///other b/fail c/panic / d/reject skip", nil, nil, warifu.ErrMismatch, errBatchHandler, errAny, errAny)
+		// The panic has left "c" in progress. The retryable failure has released "b".
 		f.invoke("c b", warifu.ErrInProgress)
 		f.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now().AddDate(-1, 0, 0), nil }
 		f.invoke("old", warifu.ErrTooOld)
@@ -139,6 +143,7 @@ func TestBatchReturnsAnErrorForEachUnfinishedMessage(t *testing.T) {
 func TestBatchFailureBlocksLaterMessagesOfItsOrderKey(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
+		// "c" fails and blocks "d" in key x. A message without an ID blocks "e" in key y.
 		f.invoke("a/2s/x b//x c/fail/x d//x //y e//y f/1s/z", nil, nil, errBatchHandler, consumer.ErrBlocked, errAny, consumer.ErrBlocked)
 		f.wantState("d", warifu.StateAbsent)
 		f.invoke("c/1s/x d//x d//y c//y")
@@ -150,10 +155,12 @@ func TestBatchStartsOnlyWhatCanFinish(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
 		f.cfg.Concurrency = 1
+		// The invocation has one minute, which is too little for a third handler of 20s.
 		f.invoke("a/20s b/20s c/20s", nil, nil, consumer.ErrNoTime)
 		f.timeout = 0
 		f.invoke("c", consumer.ErrNoTime)
 		f.wantState("c", warifu.StateAbsent)
+		// A grant that arrives too late for the handler is released.
 		f.timeout = 5 * time.Second
 		f.link.Slow(1, 3800*time.Millisecond, warifutest.CallClaim)
 		f.invoke("c", consumer.ErrNoTime)
@@ -185,6 +192,7 @@ func TestEventOfAKilledInstanceIsFreeOrInDoubtSoonAfterItsDeadline(t *testing.T)
 		runFunctionInstance(t, warifutest.Policy{Hold: hold}, func(f *functionInstance) {
 			f.invoke("a//x b/die/x", nil, consumer.ErrHandlerTimeout)
 			next := newFunctionInstance(f.t, f.srv)
+			// The lease of "b" lasts for up to 2s beyond the first invocation's deadline.
 			next.invoke("a b", nil, warifu.ErrInProgress)
 			next.wantEffects()
 			time.Sleep(2 * time.Second)
@@ -193,6 +201,8 @@ func TestEventOfAKilledInstanceIsFreeOrInDoubtSoonAfterItsDeadline(t *testing.T)
 	}
 }
 
+// All three handlers hang until their leases expire. The lookup finds the effect of "found", finds none
+// for "absent", which therefore runs again, and fails for "unknown".
 func TestBatchRecoveryLookupResolvesEventsInDoubt(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
@@ -212,6 +222,7 @@ func TestBatchRecoveryLookupResolvesEventsInDoubt(t *testing.T) {
 	})
 }
 
+// The platform freezes an instance between invocations, together with a handler that still runs.
 func TestFrozenHandlerCompletesAfterItsInstanceThaws(t *testing.T) {
 	t.Parallel()
 	for _, leaseMax := range []time.Duration{0, 20 * time.Second} {
@@ -236,7 +247,7 @@ func TestAwaitHungHandlersWaitsForHandlersButNotForAnOutage(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.AwaitHungHandlers = true
-		f.invoke("a/59.5s")
+		f.invoke("a/59.5s") // without the option, Process would give up on this handler
 		f.link.Unavailable(0, warifutest.CallComplete)
 		f.invoke("b", consumer.ErrHandlerTimeout) // a kill would lose this completion
 	})
@@ -264,6 +275,8 @@ func TestBatchRetriesABriefOutageAndFailsClosedInALongOne(t *testing.T) {
 	})
 }
 
+// Failing open runs a handler without a grant, and reports (reconciles) the run afterwards. After the
+// outage, the duplicates x, y and z must not run, although the circuit breaker has opened.
 func TestBatchFailsOpenOnlyDuringTheOutage(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{FailOpen: true}, func(f *functionInstance) {

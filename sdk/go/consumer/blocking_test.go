@@ -9,9 +9,9 @@ import (
 // log name it. Once an operator completes it, its followers run without waiting for its next retry.
 func TestBlockingEventIsReportedAndUnblocksOnceCompleted(t *testing.T) {
 	for name, c := range map[string]struct {
-		concurrency, followers int
-		blocked                int64
-		takenBack              bool // the broker revokes the messages and delivers them again
+		concurrency, followers int   // followers: the later messages with the same order key
+		blocked                int64 // the followers that the worker has fetched
+		takenBack              bool  // the broker revokes the messages and delivers them again
 	}{
 		"many followers":     {concurrency: 16, followers: 300, blocked: 300},
 		"taken back":         {concurrency: 16, followers: 300, blocked: 300, takenBack: true},

@@ -32,6 +32,7 @@ func TestBookkeepingEventIDsMatchTheSharedVectors(t *testing.T) {
 	}
 	root, _ := strconv.ParseUint(v.Root, 16, 32)
 	digest, _ := hex.DecodeString(v.Digest)
+	// The vector lists one ID of each kind. The order does not matter.
 	got := []string{
 		markerID(v.EventID, false), markerID(v.EventID, true), retryMarkerID(v.EventID, v.Number), reuseRecordID(digest),
 		crashRecordID(v.EventID, delivery.TriedRecord, lineage{root: 7}, v.Attempt), savedScheduleID(v.EventID, int(v.Attempt)), activeLeaseID(v.EventID),

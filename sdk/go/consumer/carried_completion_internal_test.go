@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A worker that stops during an outage puts an unrecorded completion in a header of a parked copy.
+// A worker that stops during an outage cannot store a completion. It copies the message to a retry
+// queue, with the completion in a header, and the next worker stores it.
 func TestCarriedCompletionHeaderMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var v struct {

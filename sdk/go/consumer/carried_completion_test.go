@@ -13,8 +13,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A worker that stops during an outage cannot store its completions. It parks a copy of each
-// message, which carries the completion in a header, and the next worker stores it.
+// A worker that stops during an outage cannot store its completions. It parks each message: it
+// publishes a copy to a retry queue, with the completion in a header. The next worker stores that
+// completion without running the handler. wantEffects lists an ID once for each run.
 
 // stopInOutage runs the events on a worker that loses Warifu before they finish, and stops it.
 // The next worker has a new client, as a new process would.
@@ -45,11 +46,11 @@ func TestRestartDuringAnOutageRepeatsNoEffect(t *testing.T) {
 	result := warifu.Completion{Body: []byte("paid"), ContentType: "text/plain", Metadata: map[string]string{"k": "v"}}
 	for name, c := range map[string]struct {
 		done           warifu.Completion
-		hold           bool
+		hold           bool // an expired lease puts the event in doubt, and allows no takeover
 		headerBytesMax int
 		omitted        warifu.Omission
 	}{
-		"regrant":                         {done: result},
+		"expired lease allows a takeover": {done: result},
 		"hold":                            {done: result, hold: true},
 		"rejected":                        {done: warifu.Completion{Outcome: warifu.Rejected, Body: []byte("no")}},
 		"large result":                    {done: warifu.Completion{Body: make([]byte, 100<<10)}},
@@ -95,6 +96,7 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 	})
 }
 
+// 150 copies that are due in the far future come before the one with the completion.
 func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {
 		t.Run(duplicateAfter.String(), func(t *testing.T) {
@@ -116,7 +118,7 @@ func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	}
 }
 
-// The second worker has only the copy, and the first only the duplicates. They fill its slots.
+// One worker gets only the duplicates, which fill its concurrency of 2. Another gets only the copies.
 func TestDuplicateOnAnotherWorkerDoesNotRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.useNewServer(closeMayFail{r.T})
@@ -214,6 +216,7 @@ func TestCarriedCompletionOutlastsASecondRestart(t *testing.T) {
 		r.start()
 		elapse(time.Minute)
 		r.wantEffects("a")
+		// The original is acknowledged. Its copy is released by the second worker, and acknowledged by the third.
 		r.wantDeliveredAckedReleased(3, 2, 1)
 	})
 }

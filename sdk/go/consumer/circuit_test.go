@@ -25,7 +25,7 @@ func TestHandlerOutageDeadLettersNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		err                           error
 		outage                        time.Duration
-		events, attempts, concurrency int
+		events, attempts, concurrency int // 0 selects the default for the last two
 	}{
 		"retryable":               {err: warifu.Retryable(errHandler), outage: time.Minute, events: 300},
 		"long":                    {err: warifu.Retryable(errHandler), outage: 8 * time.Minute, events: 300},
@@ -44,6 +44,7 @@ func TestHandlerOutageDeadLettersNothing(t *testing.T) {
 				elapse(c.outage + 61*time.Second)
 				r.wantEffects(numberedIDs("e", c.events)...)
 				r.wantAllAckedWithDeadLetters()
+				// The 40 allow for the failures before the pause. The rest are probes.
 				if got := r.consumer.Stats().Failures; got > 40+int64(c.outage.Seconds()*2.1) {
 					r.Errorf("%d handler calls during the outage, want at most 40 plus about 2 per second", got)
 				}
@@ -71,6 +72,7 @@ func TestLateSuccessesDoNotHideAnOutage(t *testing.T) {
 		r.send("a", "b", "c")
 		r.start()
 		elapse(3 * time.Minute)
+		// Only the 12 slow messages are acknowledged. No message is dead-lettered.
 		r.wantDeliveredAckedReleased(15, 12, 0)
 	})
 }
@@ -92,7 +94,8 @@ func TestOutageAtTheEndOfABurstDeadLettersNothing(t *testing.T) {
 	})
 }
 
-// Consecutive poison messages look like an outage, but must still be dead-lettered in time.
+// A poison message always fails. Consecutive ones look like an outage, but must still be dead-lettered
+// in time. The pause lasts for a minute for each failed event, or until a success or MaxPause.
 func TestConsecutivePoisonMessagesAreDeadLettered(t *testing.T) {
 	for name, c := range map[string]struct {
 		poison, healthy, concurrency int

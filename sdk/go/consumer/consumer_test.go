@@ -19,6 +19,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// The loop holds a message until its event has an outcome. To park a message is to move it to a retry
+// queue. The handler runs beforeEffect, and then has its effect, which wantEffects checks.
+
 var errHandler = errors.New("handler\nfailed")
 
 // claimElsewhere takes the event's lease as another worker would.
@@ -26,7 +29,7 @@ func (r *loopTest) claimElsewhere(id string) {
 	r.Helper()
 	e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}}
 	if c, err := r.client.Claim(r.Context(), e); err != nil || c.Decision != warifu.Granted {
-		r.Fatalf("claim = %v, %v", c.Decision, err)
+		r.Fatalf("claim = %v, %v; want Granted", c.Decision, err)
 	}
 }
 
@@ -129,7 +132,7 @@ func TestLostLeaseIsNoHandlerFailure(t *testing.T) {
 
 func TestInProgressWaitsInPlaceAndKeepsOrder(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		r.claimElsewhere("a1")
+		r.claimElsewhere("a1") // its lease lasts for 30s
 		r.sendKeyed("a", "a1", "a2", "a3")
 		r.sendKeyed("b", "b1")
 		r.start()
@@ -151,6 +154,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 		r.broker.parking <- consumer.Message{ID: "parked"}
 		r.start()
 		elapse(time.Second)
+		// The loop fetches 3 messages from the source, and the parked one from its own queue.
 		r.wantDeliveredAckedReleased(4, 0, 0)
 		elapse(10 * time.Second)
 		if got := r.effectsInOrder(); len(got) != 3 {
@@ -202,6 +206,7 @@ func TestRejectionIsAcknowledged(t *testing.T) {
 	})
 }
 
+// Under Hold, an expired lease puts its event in doubt. The loop checks it again every minute.
 func TestEventInDoubtIsParkedUntilItIsResolved(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.Concurrency = 1
@@ -219,6 +224,7 @@ func TestEventInDoubtIsParkedUntilItIsResolved(t *testing.T) {
 		r.start()
 		elapse(150 * time.Second)
 		r.wantEffects("other")
+		// The source delivers 3 messages, and each of the 2 parked ones returns up to 3 times.
 		if s := r.broker.state(); s.delivered > 3+2*3 || r.consumer.Stats().Parked != 2 {
 			r.Errorf("%d deliveries in three parking rounds with stats %+v, want at most 9 and 2 parked", s.delivered, r.consumer.Stats())
 		}
@@ -239,6 +245,7 @@ func TestBadMessagesAreDeadLettered(t *testing.T) {
 			}
 			return time.Now().Add(map[string]time.Duration{"old": -100 * time.Hour, "future": time.Hour}[m.ID]), nil
 		}
+		// The first three have no usable ID. "bad time" and "future" are invalid. The second "a" is a mismatch.
 		r.send("", "\xff", strings.Repeat("x", 513), "bad time", "a", "old", "future")
 		r.start()
 		elapse(time.Second)
@@ -283,6 +290,7 @@ func TestManyMissingIDsInARowStopTheLoop(t *testing.T) {
 			r.start()
 			elapse(time.Minute)
 			r.wantConfigError()
+			// The loop dead-letters 99. At the 100th in a row, it stops and releases that message.
 			r.wantDeliveredAckedReleased(101, 100, 1, slices.Repeat([]consumer.Reason{consumer.ReasonNoID}, 99)...)
 		})
 	})
@@ -354,6 +362,7 @@ func TestShutdownFinishesRunningHandlersAndReleasesTheRest(t *testing.T) {
 			r.Fatal(err)
 		}
 		r.wantEffects("running")
+		// Only "running" finishes and is acknowledged.
 		r.wantDeliveredAckedReleased(4, 1, 3)
 	})
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
 )
 
-// After three crashes, the loop parks a message, and gives it a last try after the retry period.
-// A crash in the last try dead-letters it. These tests cover a message that is too large to park.
+// After three crashes, the loop parks a message (copies it to a retry queue), and gives it a last try
+// after the retry period. A crash in the last try dead-letters it. These tests cover a message that is
+// too large to park, so the worker holds it in place. The retry period is 10 minutes.
 
 // crashMarkerOfA is an event that the loop claims while event "a" runs alone. If its lease expires,
 // "a" has crashed the worker. Crash records, such as "/tried" for the last try, extend this ID.
@@ -84,6 +85,7 @@ func TestRestartsDoNotMoveTheTimeOfTheLastTry(t *testing.T) {
 	runWithEachHandler(t, func(r *loopTest, crash func(int)) {
 		crash(3)
 		r.sendUnparkable()
+		// Three workers wait for 9 minutes in all. The period ends under the fourth.
 		for range 3 {
 			r.runFor(3 * time.Minute)
 		}
@@ -100,6 +102,7 @@ func TestCrashAfterTheWaitInPlaceEndsInADeadLetter(t *testing.T) {
 		r.sendUnparkable()
 		r.runFor(time.Minute)
 		elapse(10 * time.Minute)
+		// Simulate a last try that crashed.
 		r.recordCompleted(crashMarkerOfA + "/tried")
 		crash(1)
 		r.runFor(time.Minute)

@@ -14,10 +14,13 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// An expired lease may mean that the event crashed its worker, so the event next runs alone. While
-// it does, the loop claims a crash marker, whose own expiry identifies the event as the cause.
-// After three crashes, the loop parks the message, and gives it a last try after the retry period.
-// A crash in the last try dead-letters it. Crash records ("/parked", "/tried") store each stage.
+// An expired lease may mean that the event crashed its worker, so the event next runs alone, in
+// isolation. While it does, the loop claims a second event, its crash marker. If that lease expires
+// too, the event is the cause. After three crashes, the loop parks the message (copies it to a retry
+// queue), and gives it a last try after the retry period. A crash in the last try dead-letters it.
+//
+// Crash records are events that store each stage, under the marker's ID plus "/parked" or "/tried".
+// "/tried1fx0" is the last try of the copy with root 1f. A replay runs the dead letters again.
 
 // simulateCrashes leaves the events as a worker does that dies while it handles them.
 func (r *loopTest) simulateCrashes(times int, ids ...string) {
@@ -29,7 +32,7 @@ func (r *loopTest) simulateCrashes(times int, ids ...string) {
 				r.claimElsewhere(fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id))))
 			}
 		}
-		elapse(31 * time.Second)
+		elapse(31 * time.Second) // the leases of 30s expire
 	}
 }
 
@@ -54,6 +57,7 @@ func TestInterruptedEventsRunAlone(t *testing.T) {
 				r.cfg.Handler = consumer.Service(r.client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 					before := running.Add(1)
 					time.Sleep(100 * time.Millisecond)
+					// The "s" events were interrupted, and the "z" events are new.
 					if after := running.Add(-1); m.ID[0] == 's' && (before != 1 || after != 0 || g.Takeover != warifu.LeaseLapsed) {
 						r.Errorf("%s ran among %d and %d handlers, with takeover %s; want it alone after an expired lease", m.ID, before, after+1, g.Takeover)
 					}
@@ -104,6 +108,7 @@ func TestRestartsDuringAnOutageAreNoCrashes(t *testing.T) {
 func TestReplaySkipsADeadLetterThatCrashedAnEarlierReplay(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay, r.broker.dead = true, []consumer.Message{{ID: "a"}, {ID: "b"}}
+		// "a" has crashed three workers, the last time in a replay. It is dead-lettered again, and "b" runs.
 		r.simulateCrashes(2, "a")
 		r.simulateCrashes(1, "a", crashMarkerOfA+"/replay")
 		r.start()
@@ -112,7 +117,8 @@ func TestReplaySkipsADeadLetterThatCrashedAnEarlierReplay(t *testing.T) {
 	})
 }
 
-// A worker would dead-letter a message that is published again, without a run, if it saw a replay's crash.
+// If a replay used the workers' marker and crashed, a worker would dead-letter the same message without
+// a run when it is published again.
 func TestReplayHasItsOwnMarker(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		var workers, replays warifu.State
@@ -129,7 +135,7 @@ func TestReplayHasItsOwnMarker(t *testing.T) {
 	})
 }
 
-// Parking "a" must settle at the broker first, because "b" may crash the worker.
+// "b" may crash the worker, so it waits a second for the broker to finish parking "a".
 func TestParkingSettlesBeforeTheNextIsolatedRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.MaxAttempts = 5
@@ -193,6 +199,7 @@ func TestDuplicateGetsItsOwnLastTry(t *testing.T) {
 	}
 }
 
+// Four interrupted events hang. Together they must delay "a" and the new event "b" by less than 15s.
 func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.makeHandlerHang(false)
@@ -207,6 +214,7 @@ func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 	})
 }
 
+// "hung1" runs alone for more than 3s. The other hung events must not add much to the delay after that.
 func TestInterruptedEventsWaitForTheCurrentIsolationToEnd(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.makeHandlerHang(false)
@@ -224,7 +232,8 @@ func TestInterruptedEventsWaitForTheCurrentIsolationToEnd(t *testing.T) {
 	})
 }
 
-// A record keeps the policy of its first claim, so an event and its marker can differ.
+// Under Hold, an expired lease puts its event in doubt, and allows no takeover. A record keeps the
+// policy of its first claim, so here only the marker is claimed under Hold.
 func TestCrashLoopIsDetectedAfterASwitchToHold(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.simulateCrashes(2, "a")
@@ -317,7 +326,8 @@ func TestCrashMarkersNeverGoIntoDoubtUnderHold(t *testing.T) {
 	})
 }
 
-// An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
+// An unfinished record outlasts the retention. So its event is still granted when a new event of that
+// age, such as its crash marker, would be refused as too old.
 func TestCrashLoopOfAnOldEventIsDetected(t *testing.T) {
 	t.Run("the worker's clock is behind", func(t *testing.T) { testOldCrashLoop(t, false, 24*time.Hour) })
 	t.Run("a time is required", func(t *testing.T) { testOldCrashLoop(t, true, 0) })
@@ -331,11 +341,13 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte("a")))
 		r.cfg.Time = func(*consumer.Message) (time.Time, error) { return sent, nil }
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour})
+		// Five crashes take 2.5 hours, which is beyond the retention.
 		for range 5 {
 			r.claimElsewhere("a")
 			elapse(30 * time.Minute)
 		}
 		r.server.Consumer("orders", warifutest.Policy{Window: time.Hour, Retention: 2 * time.Hour, EventTimeRequired: timeRequired})
+		// The isolated run must get its marker.
 		var marked atomic.Bool
 		r.beforeEffect = func(context.Context, *consumer.Message) error {
 			marked.Store(r.server.Lookup("orders", marker).State == warifu.StateInProgress)
@@ -347,6 +359,7 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 		if elapse(500 * time.Millisecond); r.stop() != nil || !marked.Load() {
 			r.Fatal("the isolated run had no marker")
 		}
+		// Another crash leaves both leases to expire, so the next worker must park the message.
 		for _, id := range []string{"a", marker} {
 			e := warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}, Time: time.Now()}
 			if c, err := r.client.Claim(r.Context(), e); err != nil || c.Decision != warifu.Granted {
@@ -365,8 +378,8 @@ func testOldCrashLoop(t *testing.T, timeRequired bool, clockLag time.Duration) {
 
 func TestDeployDuringAnOutageIsNotACrashOfTheLastTry(t *testing.T) {
 	for name, c := range map[string]struct {
-		leaseLost bool
-		period    time.Duration
+		leaseLost bool          // the handler runs until the outage has ended its lease
+		period    time.Duration // the retry period
 	}{"finished": {false, time.Minute}, "cancelled": {true, time.Minute}, "cancelled, without a period": {true, 0}} {
 		t.Run(name, func(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {

@@ -11,9 +11,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A message that has crashed workers three times gets one last try, alone. The loop claims a crash
-// marker for it, and writes the crash record "/tried". If the marker's lease then expires, the loop
-// infers a crash and dead-letters the message. Most of these tests expire it for other reasons.
+// A message that has crashed workers three times is parked (copied to a retry queue), and gets one last
+// try, alone. For it, the loop claims a second event, the crash marker, and completes a third, the crash
+// record "/tried". If the marker's lease then expires, the loop infers a crash and dead-letters the
+// message. Most of these tests expire it for other reasons. parkedCrashCopy returns a copy of "a" that
+// is due for its last try, and its argument tells the copies of different deliveries apart.
 
 // loseLeaseInOutage makes the next handler run start an outage, and wait until that ends its lease.
 func (r *loopTest) loseLeaseInOutage() <-chan *warifutest.Fault {
@@ -78,7 +80,7 @@ func TestWorkersOwnLostMarkerReleaseIsNotACrash(t *testing.T) {
 
 func TestDeployBeforeTheLastTryRunsIsNotACrash(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		tried := crashMarkerOfA + "/tried1fx0"
+		tried := crashMarkerOfA + "/tried1fx0" // the crash record of the copy "1f"
 		r.broker.deliveryLimit = 100
 		r.simulateCrashes(3, "a")
 		r.claimElsewhere(tried) // the worker gets no confirmation of its crash record
@@ -106,6 +108,7 @@ func TestSlowLastTryRunsAloneThroughout(t *testing.T) {
 					}
 					return nil
 				}
+				// One other event is running when the last try is due, and one arrives during the last try.
 				r.simulateCrashes(3, "a")
 				r.simulateCrashes(crashes, "early", "late")
 				r.send("early")
@@ -141,6 +144,7 @@ func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
 	})
 }
 
+// After two crashes, an event runs alone too, but keeps other handlers out for at most 30s.
 func TestHungIsolatedRunBeforeTheLastTryBlocksOthersBriefly(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.makeHandlerHang(true)

@@ -8,8 +8,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// The loop stores crash markers and crash records as events. An earlier server applies HOLD to them,
-// so an expired lease puts them in doubt. Ordinary event IDs stand in for that here.
+// The loop detects a handler that crashes its worker with two kinds of events of its own. A marker is
+// claimed during a run, so its expired lease shows a crash. A crash record stores the verdict.
+//
+// An earlier server applies HOLD to them, so an expired lease puts them in doubt and blocks ordinary
+// claims. Ordinary event IDs stand in for that here.
 func TestCrashMarkerAndRecordInDoubtCanStillBeWritten(t *testing.T) {
 	t.Parallel()
 	server := warifutest.NewServer(t)
@@ -23,7 +26,7 @@ func TestCrashMarkerAndRecordInDoubtCanStillBeWritten(t *testing.T) {
 	}
 	server.Clock.Advance(time.Minute)
 
-	crashed, unmark, err := claimMarker(t.Context(), client, marker, true)
+	crashed, unmark, err := claimMarker(t.Context(), client, marker, true) // the event's own lease has expired too
 	if err != nil || !crashed {
 		t.Fatalf("claimMarker = %v, %v; want it to report a crash", crashed, err)
 	}

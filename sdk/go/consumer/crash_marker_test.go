@@ -10,10 +10,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/digest"
 )
 
-// While an event that may have crashed a worker runs alone, the loop claims a crash marker. If the
-// marker's lease expires, the loop counts a crash.
+// An event whose lease has expired may have crashed its worker, so it next runs alone. Meanwhile, the
+// loop claims a second event, its crash marker. If the marker's lease expires, the loop counts a crash.
 
-// copyDueForLastTry is event "a", parked after three crashes. Another crash would dead-letter it.
+// copyDueForLastTry is event "a", moved to the retry queue after three crashes. It gets one last try,
+// and another crash would dead-letter it.
 var copyDueForLastTry = consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
 
 func TestLastTryThatOutlastsItsLeaseIsNoCrash(t *testing.T) {
@@ -22,6 +23,7 @@ func TestLastTryThatOutlastsItsLeaseIsNoCrash(t *testing.T) {
 		r.broker.parking <- copyDueForLastTry
 		r.start()
 		elapse(35 * time.Second)
+		// A clock step expires the leases while the handler runs. A duplicate then arrives.
 		r.server.Clock.Advance(time.Minute)
 		r.broker.parking <- copyDueForLastTry
 		elapse(2 * time.Minute)
@@ -67,6 +69,7 @@ func TestInterruptedEventStillGetsAMarkerAfterARestart(t *testing.T) {
 	})
 }
 
+// The crash record "/tried" shows that an event has had its last try. This one has another digest.
 func TestCrashRecordOfOtherContentDoesNotStopALastTry(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		earlier := warifu.Event{Consumer: "orders", ID: crashMarkerOfA + "/tried", Digests: []warifu.Digest{digest.Raw([]byte("other"))}}

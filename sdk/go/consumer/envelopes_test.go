@@ -15,6 +15,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
 
+// An envelope is the wrapper that a service such as SNS puts around a payload. envelopeCase has a
+// message's Headers and Body, and the values that its Preset must extract.
 type envelopeCase struct {
 	Name, Preset, Body, ID, Digest, Time, Payload string
 	Headers                                       []string

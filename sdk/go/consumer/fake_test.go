@@ -24,7 +24,7 @@ const ackTimeout = 3 * time.Second
 
 // fakeBroker is an in-memory queue that counts what the consumer loop does.
 type fakeBroker struct {
-	source, parking chan consumer.Message
+	source, parking chan consumer.Message // the main queue, and the queue of copies that wait for a retry
 	fetchErrors     chan error
 	settings        consumer.Settings
 	pollTime        time.Duration // after which Fetch returns nothing
@@ -47,7 +47,7 @@ type brokerState struct {
 	forwardErr                 error
 	confirmErr                 error // Forward returns it after it has stored the copy
 	forwards                   int
-	revoked                    chan struct{}
+	revoked                    chan struct{} // closing it takes back the messages that were delivered with it
 }
 
 func (b *fakeBroker) update(f func(*brokerState)) {
@@ -93,7 +93,7 @@ func (s *fakeSession) Fetch(ctx context.Context, _ int, deliver func(consumer.De
 		}
 		var count int
 		if s.deliveryLimit > 0 {
-			count, _ = m.Raw.(int)
+			count, _ = m.Raw.(int) // Raw carries the number of earlier deliveries
 			count++
 			m.Raw = count
 		}
@@ -119,6 +119,7 @@ type fakeReceipt struct {
 	lastTouched time.Time
 }
 
+// touch updates the broker's state, and counts a call that comes after ackTimeout as expired.
 func (r *fakeReceipt) touch(f func(*brokerState)) error {
 	r.update(func(s *brokerState) {
 		if time.Since(r.lastTouched) > ackTimeout {
@@ -138,7 +139,7 @@ func (r *fakeReceipt) KeepAlive(context.Context) error {
 func (r *fakeReceipt) Ack(context.Context, *warifu.Stored) error {
 	return r.touch(func(s *brokerState) {
 		s.acked++
-		if r.queue != r.source && r.queue != r.parking {
+		if r.queue != r.source && r.queue != r.parking { // a replayed dead letter
 			i := slices.IndexFunc(s.dead, func(m consumer.Message) bool { return m.ID == r.message.ID })
 			s.dead = slices.Concat(s.dead[:i], s.dead[i+1:])
 		}
@@ -156,6 +157,7 @@ func (r *fakeReceipt) Release(ctx context.Context) error {
 	return r.touch(func(s *brokerState) { s.released++ })
 }
 
+// Forward publishes a copy of the message to the parking queue or the dead letters.
 func (r *fakeReceipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
 	r.update(func(s *brokerState) { s.forwards++ })
 	if err := r.state().forwardErr; err != nil {
@@ -276,6 +278,7 @@ func (r *loopTest) handle(ctx context.Context, m *consumer.Message, _ warifu.Gra
 	return warifu.Completion{}, nil
 }
 
+// start runs a new worker with the current configuration.
 func (r *loopTest) start() {
 	r.Helper()
 	var err error

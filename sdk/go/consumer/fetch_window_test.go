@@ -10,6 +10,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// Messages with one order key run one at a time, in order. The first of the 40 keyed messages is stuck.
 func TestStuckMessageDelaysOnlyItsOrderKey(t *testing.T) {
 	const first = "k0000"
 	for name, makeStuck := range map[string]func(*loopTest){
@@ -47,7 +48,7 @@ func TestStuckMessageDelaysOnlyItsOrderKey(t *testing.T) {
 func TestBacklogOfAnUnblockedKeyDelaysNoOthers(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(time.Second); return nil }
-		r.claimElsewhere("k0000")
+		r.claimElsewhere("k0000") // blocks the key for 30s
 		r.sendKeyed("k", numberedIDs("k", 100)...)
 		r.start()
 		elapse(40 * time.Second)

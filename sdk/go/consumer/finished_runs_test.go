@@ -36,9 +36,9 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 	elsewhere := func(r *loopTest) { r.claimElsewhere("a") }
 	for name, c := range map[string]struct {
 		takeOver func(*loopTest)
-		err      error
+		err      error // the result of the first run
 		runs     int32
-		body     string
+		body     string // the expected stored result
 	}{
 		"a duplicate took over":    {duplicate, nil, 1, "first"},
 		"another worker took over": {elsewhere, nil, 1, "first"},
@@ -59,6 +59,7 @@ func TestWorkerDoesNotRepeatARunThatItHasFinished(t *testing.T) {
 	}
 }
 
+// An operator forgets an event so that it runs again. The kept result must not prevent that.
 func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		runs := r.outlastLease(nil)
@@ -80,7 +81,7 @@ func TestForgottenEventRunsAgainAfterAFinishedRun(t *testing.T) {
 
 func TestKeptResultOfAFinishedRunExpires(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		r.broker.parksElsewhere = true
+		r.broker.parksElsewhere = true // the result does not return in a copy of the message
 		runs := r.outlastLease(nil)
 		r.claimElsewhere("a")
 		if elapse(5 * time.Second); r.stop() != nil {

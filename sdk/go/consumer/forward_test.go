@@ -11,7 +11,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// The loop parks or dead-letters a message by publishing a copy with extra headers.
+// The loop parks a message (moves it to a retry queue) or dead-letters it by publishing a copy with extra
+// headers. It also parks a message near the broker's delivery limit, which would otherwise be dropped.
 
 func TestDeadLetterDropsHeadersUntilItFits(t *testing.T) {
 	for name, c := range map[string]struct{ headerBytesMax, headers int }{"no error text": {200, 3}, "reason only": {30, 1}, "bare": {1, 0}} {
@@ -32,7 +33,7 @@ func TestDeadLetterDropsHeadersUntilItFits(t *testing.T) {
 
 func TestCopyThatNeverFitsBlocksNoOthers(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		r.broker.headerBytesMax = -1
+		r.broker.headerBytesMax = -1 // no copy fits
 		r.failHandlerFor("large", forever, consumer.Permanent(errHandler))
 		r.send(append(numberedIDs("large", 20), "a")...)
 		r.start()
@@ -44,7 +45,8 @@ func TestCopyThatNeverFitsBlocksNoOthers(t *testing.T) {
 	})
 }
 
-// A copy without headers keeps a producer's ID. It would lose an ID that the broker assigned.
+// A copy without headers keeps a producer's ID. It would lose an ID that the broker assigned. Under
+// Hold, the failed run puts the event in doubt, which normally parks its message.
 func TestCopyWithoutHeadersIsParkedOnlyIfItKeepsItsID(t *testing.T) {
 	for name, brokerID := range map[string]bool{"producer's ID": false, "broker's ID": true} {
 		t.Run(name, func(t *testing.T) {
@@ -59,12 +61,13 @@ func TestCopyWithoutHeadersIsParkedOnlyIfItKeepsItsID(t *testing.T) {
 				elapse(5 * time.Minute)
 				r.wantEffects()
 				if brokerID {
-					r.wantAllAckedWithDeadLetters("")
+					r.wantAllAckedWithDeadLetters("") // one dead letter, without a reason header
 					return
 				}
 				r.server.ResolveRetry("orders", "a")
 				elapse(time.Minute)
 				r.wantEffects("a")
+				// The original is delivered once. The other 6 are copies, because it is parked again each minute.
 				r.wantDeliveredAckedReleased(7, 7, 0)
 			})
 		})

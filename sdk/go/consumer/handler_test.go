@@ -46,11 +46,12 @@ type outOfStockError struct{}
 
 func (outOfStockError) Error() string { return "out of stock" }
 
-// The handler returns long after its timeout, when the event is already in doubt.
+// The handler returns long after its timeout, when the loop has abandoned it. Its lease has expired, so
+// under Hold the event is in doubt: it gets no new grant until its outcome is known.
 func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
-		err     error
-		outage  bool
+		err     error // the result of the first run
+		outage  bool  // the store is down when that run returns
 		outcome warifu.Outcome
 		runs    int32
 	}{
@@ -86,6 +87,7 @@ func TestOutcomeOfAnAbandonedHandlerEndsTheDoubt(t *testing.T) {
 	}
 }
 
+// HoldMax limits how long one attempt can keep renewing its lease.
 func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
 	for name, holdMax := range map[string]time.Duration{"one lease": 30 * time.Second, "several leases": 100 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -109,6 +111,8 @@ func TestCancellationAtHoldMaxIsAFailure(t *testing.T) {
 	}
 }
 
+// A recovery lookup finds out whether an event in doubt had its effect. This one hangs until its
+// timeout, and is repeated after a minute.
 func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
@@ -123,8 +127,9 @@ func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
 	})
 }
 
-// A full store refuses a marker, which is a new record, and still grants the event. Here the marker's
-// claim fails because it has less time than the event's.
+// After two crashes, the loop claims a second event, the crash marker, to detect a third. A full store
+// refuses that new record, and still grants the event. Here the marker's claim fails because it has
+// less time than the event's.
 func TestInterruptedEventDoesNotRunWithoutItsCrashMarker(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.simulateCrashes(2, "a")

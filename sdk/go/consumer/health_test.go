@@ -12,6 +12,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A worker is stalled once hung code has blocked all its work for StallTimeout. It runs 16 handlers.
 func TestHealthFailsOnlyIfHungCodeStopsTheWorker(t *testing.T) {
 	const limit = 2 * time.Minute
 	many := numberedIDs("e", 200)
@@ -66,6 +67,7 @@ func TestHealthRecoversWhenAHandlerReturns(t *testing.T) {
 		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(6 * time.Minute); return nil }
 		r.send("a", "b")
 		r.start()
+		// The default StallTimeout of 5 minutes has passed at 340s. The first handler returns at 360s.
 		for _, want := range []error{nil, consumer.ErrStalled, nil} {
 			if elapse(170 * time.Second); !errors.Is(r.consumer.Health(), want) {
 				r.Fatalf("Health = %v, want %v", r.consumer.Health(), want)

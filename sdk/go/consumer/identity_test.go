@@ -16,8 +16,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A parked or dead-lettered copy carries its original's event ID, digests and time in
-// HeaderIdentity. The loop trusts that header only on copies, because a producer could forge it.
+// The loop parks a message (moves it to a retry queue) or dead-letters it by publishing a copy. The
+// copy carries its original's event ID, digests and time in HeaderIdentity. The loop trusts that header
+// only on copies, because a producer could forge it. Under Hold, a run with an unknown outcome puts its
+// event in doubt, until an operator resolves it.
 
 // useBrokerAssignedIDs takes the ID, digest and event time from values that change with every copy.
 func (r *loopTest) useBrokerAssignedIDs() {
@@ -71,10 +73,12 @@ func TestCopiesKeepTheOriginalEvent(t *testing.T) {
 			}
 			return nil
 		}
+		// The first run fails. sameEventHandler checks that every later copy claims the same event.
 		r.broker.source <- consumer.Message{ID: "a", Raw: id, Headers: forgedHeaders()}
 		r.start()
 		elapse(time.Second)
 		r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
+		// An operator moves the dead letter back. It waits while its event is in doubt.
 		r.broker.parking <- r.broker.state().dead[0]
 		elapse(5 * time.Minute)
 		r.wantEffects()
@@ -99,6 +103,7 @@ func TestDeadLetterIdentityHasOnlyTheValidParts(t *testing.T) {
 			return time.Now().Add(-1000 * time.Hour), nil
 		}
 		r.start()
+		// The first message has no ID, and the second has no valid time.
 		for n, id := range []string{"", "1"} {
 			r.broker.source <- consumer.Message{Raw: id, Headers: forgedHeaders()}
 			elapse(time.Second)
@@ -106,6 +111,7 @@ func TestDeadLetterIdentityHasOnlyTheValidParts(t *testing.T) {
 				r.Errorf("identity = %q, want only id=%s", got, id)
 			}
 		}
+		// Its copy has a time, but one that is too old.
 		r.broker.parking <- r.broker.state().dead[1]
 		elapse(time.Second)
 		r.wantAllAckedWithDeadLetters(consumer.ReasonInvalid, consumer.ReasonNoID, consumer.ReasonTooOld)
@@ -157,6 +163,8 @@ func TestParkedCopyWithoutAValidIdentityRunsOnlyUnderItsOwnID(t *testing.T) {
 	}
 }
 
+// The server is 10 minutes behind, so it takes "new" for a future event at first. The other two times
+// are also invalid by the worker's own clock.
 func TestEventWaitsForAServerWhoseClockIsBehind(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Clock.Stop()

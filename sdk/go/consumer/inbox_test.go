@@ -17,6 +17,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// An inbox is a table that records each event in the same transaction as its effect.
+
 // A missing table or connection pauses the loop. A failed commit and a mismatch are dead-lettered.
 func TestInboxAppliesOnceAndPausesWhileItsDatabaseIsUnusable(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
@@ -39,6 +41,7 @@ func TestInboxAppliesOnceAndPausesWhileItsDatabaseIsUnusable(t *testing.T) {
 			return warifu.Completion{}, err
 		})
 		r.cfg.HandlerTimeout, r.cfg.MaxAttempts = time.Second, 5
+		// Only "a" satisfies the deferred foreign key. The inbox's table does not exist yet.
 		r.send("a", "a", "fails at commit")
 		r.start()
 		elapse(time.Minute)
@@ -61,6 +64,7 @@ func TestInboxAppliesOnceAndPausesWhileItsDatabaseIsUnusable(t *testing.T) {
 			r.Error("a duplicate counted as a crash")
 		}
 
+		// The test takes the pool's only connection.
 		taken, err := db.Conn(r.Context())
 		must(taken, err)
 		r.send("gets no connection")
@@ -98,6 +102,7 @@ func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
 		r.failHandlerFor("", 70*time.Second, errHandler)
 		r.send("a")
 		r.start()
+		// A rolled-back run had no effect, so it is retried within about a minute.
 		elapse(135 * time.Second) // after an unknown outcome, the third run would come at 225 s
 		r.wantEffects("a")
 	})
@@ -132,6 +137,7 @@ func TestBatchWithAnInboxAppliesEachEventOnce(t *testing.T) {
 		f.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 			return f.handle(ctx, m, warifu.Grant{})
 		})
+		// A success, its duplicate, the same ID with another body, and a panic.
 		f.invoke("a a a///other b/panic", nil, nil, warifu.ErrMismatch, errAny)
 		f.invoke("a b")
 		f.wantEffects("a", "b")

@@ -11,13 +11,14 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A message that waits is parked again and again. Its copies form a lineage, numbered by generation
-// ("copy=root.generation"). The loop drops a copy only if a later one of its lineage is confirmed.
+// A message that waits is parked again and again: the loop publishes a copy to a retry queue. Its copies
+// form a lineage, numbered by generation ("copy=root.generation"). The loop drops a copy only if the
+// broker has confirmed a later one of its lineage.
 
 func TestRepeatedPublishesDoNotMultiplyParkedCopies(t *testing.T) {
 	for name, c := range map[string]struct {
 		err  error
-		hold bool
+		hold bool // the failed event gets no new grant until an operator resolves it
 	}{"retried": {warifu.Retryable(errHandler), false}, "in doubt": {errHandler, true}} {
 		t.Run(name, func(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {
@@ -27,6 +28,7 @@ func TestRepeatedPublishesDoNotMultiplyParkedCopies(t *testing.T) {
 				r.send("a")
 				r.start()
 				elapse(6 * time.Minute)
+				// If every round doubled the copies, there would be far more than 30 deliveries.
 				if s := r.broker.state(); s.delivered > 30 || s.delivered == s.acked {
 					r.Fatalf("%d deliveries and %d acknowledged, want at most 30 with a copy still held", s.delivered, s.acked)
 				}
@@ -58,6 +60,7 @@ func TestCopyIsDroppedOnlyForAConfirmedSuccessor(t *testing.T) {
 	})
 }
 
+// The two deliveries of "a" start separate lineages, so each ends in its own dead letter.
 func TestCopyOfAnotherLineageIsKept(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
@@ -97,6 +100,7 @@ func TestDuplicateCopiesDoNotAddRuns(t *testing.T) {
 		r.failHandlerFor("", forever, errHandler)
 		r.send("a")
 		r.start()
+		// After an unknown outcome, the runs come at 0s, 56s, 225s and 15 minutes.
 		if elapse(30 * time.Minute); r.countLogLines("handler failed\" ") != 4 {
 			r.Errorf("log = %q, want 4 failed runs", r.logLines)
 		}
@@ -114,7 +118,7 @@ func TestOnlyOneDuplicateRetriesAnUnconfirmedCopy(t *testing.T) {
 		r.broker.update(func(s *brokerState) { s.confirmErr, s.forwards = errHandler, 0 })
 		elapse(2*time.Minute + 30*time.Second)
 		before := r.broker.state().forwards
-		if before < 10 || before > 70 { // one at least every 5 s, and after the first few at most every 2.5 s
+		if before < 10 || before > 70 { // one copy retries every 2.5s to 5s for 150s
 			r.Errorf("%d copies were published, want 10 to 70", before)
 		}
 		close(revoked)

@@ -34,6 +34,7 @@ func TestObservingRunsEveryMessage(t *testing.T) {
 		elapse(time.Second)
 		r.wantEffects("", "", "", "", "a", "a", "panics", "unavailable")
 		r.wantDeliveredAckedReleased(8, 8, 0)
+		// The 4 messages without an ID and the 2 without a digest are unusable. Those 2 and "a" are recorded.
 		if got := r.client.Observed(); got != (warifu.ObserveStats{Recorded: 3, Duplicates: 1, Unusable: 6}) || r.countLogLines("unusable") != 1 {
 			r.Errorf("stats = %+v with %d warnings, want 3 recorded, 1 duplicate, 6 unusable and 1 warning", got, r.countLogLines("unusable"))
 		}
@@ -60,6 +61,7 @@ func TestObservingStartsWithoutWarifu(t *testing.T) {
 	}
 }
 
+// Without observe mode, Hold would block an event whose run ended with an unknown outcome.
 func TestObservingRetriesAFailedHandlerWithoutDoubt(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
@@ -78,6 +80,7 @@ func TestObservedBatchSendsItsReportsBeforeItReturns(t *testing.T) {
 		client := f.link.Client(warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.DiscardHandler)))
 		f.cfg.Handler, f.cfg.Concurrency = consumer.Service(client, f.handle), 1
 		f.link.Slow(1, 300*time.Millisecond)
+		// A success, its duplicate, a message without an ID, and a failure.
 		f.invoke("a a / b/fail", nil, nil, nil, errBatchHandler)
 		f.wantEffects("a", "a", "")
 		if got := client.Observed(); got != (warifu.ObserveStats{Recorded: 1, Duplicates: 1, Unusable: 1}) {

@@ -18,6 +18,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A consumer may use a message's position, such as a Kafka offset, as its event ID. A later message at
+// the same position is then a new event, whose ID the loop qualifies with the message's stamp.
+
 // logEntry is the raw message of a broker that reuses positions, as a recreated Kafka topic does.
 // Its stamp distinguishes two messages at one offset.
 type logEntry struct {
@@ -26,7 +29,9 @@ type logEntry struct {
 }
 
 func (e logEntry) Stamp() string { return e.time }
-func (e logEntry) Moved() any    { return logEntry{e.offset + 1, e.time} }
+
+// Moved lets the loop find out whether the event ID depends on the position.
+func (e logEntry) Moved() any { return logEntry{e.offset + 1, e.time} }
 
 func offsetID(m *consumer.Message) (string, error) {
 	if e, ok := m.Raw.(logEntry); ok {
@@ -88,12 +93,13 @@ func TestReusedPositionStaysADuplicateAfterTheFirstRecordExpires(t *testing.T) {
 		r.deliverAtOffsetZero("", "t1")
 		elapse(100 * time.Minute)
 		r.deliverAtOffsetZero("", "t2")
-		elapse(30 * time.Minute)
+		elapse(30 * time.Minute) // the record of t1 is now past its retention
 		r.deliverAtOffsetZero("", "t2")
 		r.wantEffects("t1", "t2")
 	})
 }
 
+// An earlier release stored no stamp. Only a different digest then shows a reused position.
 func TestPositionsStoredByAnEarlierReleaseStayValid(t *testing.T) {
 	t.Parallel()
 	for _, digests := range [][]warifu.Digest{nil, {digest.Raw([]byte("old"))}} {
@@ -130,6 +136,7 @@ func TestChangedDigestIsNoReusedPosition(t *testing.T) {
 	})
 }
 
+// The ID is "t" for all three messages, whatever their offset. So t2 is a duplicate, and t3 a mismatch.
 func TestProducerIDFromTheRawMessageIsNoPosition(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(logEntry).time[:1], nil }
@@ -141,6 +148,7 @@ func TestProducerIDFromTheRawMessageIsNoPosition(t *testing.T) {
 	})
 }
 
+// t2 fails for long enough to be parked: copied to a retry queue, where it has another position.
 func TestReusedPositionKeepsItsIDWhenParked(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = offsetID
@@ -216,6 +224,7 @@ func TestReplayRunsAReusedPositionThatWasDeadLetteredAsAMismatch(t *testing.T) {
 	}
 }
 
+// t1 has a long retry delay when the broker takes it back. t2, at the same offset, must run at once.
 func TestReusedPositionInheritsNoRetrySchedule(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		revoked := make(chan struct{})

@@ -12,6 +12,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// Under the Hold policy, an expired lease puts its event in doubt. With recovery, the loop waits 10s, and
+// then looks up whether the effect happened. If it did, the message counts as a duplicate, and if not,
+// the handler runs. If the lookup fails, the loop parks the message in a retry queue.
+
 // useRecoveryLookup resolves events in doubt with a lookup that acts on the message's ID. It finds
 // an effect only for "charged".
 func (r *loopTest) useRecoveryLookup() {
@@ -55,6 +59,7 @@ func TestRecoveryDetectsCrashLoops(t *testing.T) {
 				r.claimElsewhere(id)
 				r.server.ResolveRetry("orders", id)
 			}
+			// The crash marker is a second event, whose expired lease shows that this one caused the crash.
 			marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id)))
 			r.simulateCrashes(1, id, marker)
 			r.send(id)

@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// Replay passes the dead letters to the handler again. It counts each as Replayed, Failed (dead-lettered
+// again), Parked (moved to a retry queue) or Kept (put back unhandled).
+
 func (r *loopTest) wantReplay(opts consumer.ReplayOptions, want consumer.ReplayResult) {
 	r.Helper()
 	if got, err := r.consumer.Replay(r.Context(), opts); got != want || err != nil {
@@ -22,7 +25,7 @@ func TestReplayRunsTheSelectedDeadLettersAndKeepsTheRest(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.broker.settings.Replay, r.cfg.MaxPause = true, -1
 		r.failHandlerFor("e", 2*time.Minute, warifu.Retryable(errHandler))
-		r.send(append(numberedIDs("e", 30), "")...)
+		r.send(append(numberedIDs("e", 30), "")...) // the last message has no ID
 		r.start()
 		elapse(time.Minute)
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Failed: 31})
@@ -43,6 +46,7 @@ func TestInterruptedReplayLosesNothing(t *testing.T) {
 			r.broker.dead = append(r.broker.dead, consumer.Message{ID: id, Key: "k", Headers: forgedHeaders()})
 		}
 		r.start()
+		// The messages share an order key and take 1s each, so the third is running at the deadline.
 		ctx, cancel := context.WithTimeout(r.Context(), 2500*time.Millisecond)
 		defer cancel()
 		if got, err := r.consumer.Replay(ctx, consumer.ReplayOptions{}); got.Replayed != 3 || !errors.Is(err, context.DeadlineExceeded) {
@@ -56,6 +60,7 @@ func TestInterruptedReplayLosesNothing(t *testing.T) {
 // A dead letter near the delivery limit is first put back as a new copy, so that it cannot be lost.
 func TestReplayRestartsTheDeliveryCount(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
+		// Raw is the number of earlier deliveries.
 		r.broker.settings.Replay, r.broker.deliveryLimit, r.broker.dead = true, 5, []consumer.Message{{ID: "a", Raw: 3}}
 		r.start()
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Kept: 1})
@@ -63,6 +68,8 @@ func TestReplayRestartsTheDeliveryCount(t *testing.T) {
 	})
 }
 
+// The failed run leaves the event in doubt. A dead letter that still has its ID finds that out, and is
+// parked. One whose header did not fit cannot be identified.
 func TestReplayKeepsABrokerAssignedID(t *testing.T) {
 	for name, c := range map[string]struct {
 		headerBytesMax int
@@ -83,6 +90,7 @@ func TestReplayKeepsABrokerAssignedID(t *testing.T) {
 	}
 }
 
+// The ID comes from Raw, which the broker assigns, and the dead letter has no header with the original's.
 func TestReplayNeverRunsACopyThatLostItsID(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }

@@ -12,8 +12,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// restoreMarkHandler refuses the events whose IDs start with "old". A server does that after it may
-// have lost records, until an operator confirms or withdraws its provisional restore mark.
+// After a failover that may have lost records, a server sets a provisional restore mark. It refuses
+// the events from before that time, until an operator confirms or withdraws the mark. The loop parks
+// their messages in a retry queue, or holds them in place if it cannot.
+
+// restoreMarkHandler refuses the events whose IDs start with "old", as such a server would.
 type restoreMarkHandler struct {
 	consumer.Handler
 	withdrawn atomic.Bool
@@ -31,14 +34,14 @@ func (h *restoreMarkHandler) Handle(ctx context.Context, e warifu.Event, m *cons
 func TestEventsWaitForAProvisionalMarkWhileLaterOnesRun(t *testing.T) {
 	old := numberedIDs("old", 20) // more than the concurrency
 	for name, c := range map[string]struct {
-		key        string
-		headerRoom int
-		parked     int64
-	}{"parked": {parked: 20}, "ordered": {key: "k"}, "too large to park": {headerRoom: 40}} {
+		key            string
+		headerBytesMax int
+		parked         int64
+	}{"parked": {parked: 20}, "ordered": {key: "k"}, "too large to park": {headerBytesMax: 40}} {
 		t.Run(name, func(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {
 				created, mark := time.Now(), &restoreMarkHandler{Handler: r.cfg.Handler}
-				r.cfg.Handler, r.broker.headerBytesMax = mark, c.headerRoom
+				r.cfg.Handler, r.broker.headerBytesMax = mark, c.headerBytesMax
 				r.cfg.Time = func(*consumer.Message) (time.Time, error) { return created, nil }
 				r.sendKeyed(c.key, old...)
 				r.send("new")
@@ -46,6 +49,7 @@ func TestEventsWaitForAProvisionalMarkWhileLaterOnesRun(t *testing.T) {
 				elapse(time.Second)
 				r.wantEffects("new")
 				elapse(3 * time.Minute)
+				// With a RetryAfter of 30s, each of the 20 events is claimed at most 7 times in 3 minutes.
 				if s, lines := r.consumer.Stats(), r.countLogLines("WARN", "old0000", "message "); s.Parked != c.parked || mark.refusals.Load() > 7*20 || lines == 0 {
 					r.Errorf("%d refusals, %d log lines, stats %+v; want at most 7 for each event, a warning and %d parked", mark.refusals.Load(), lines, s, c.parked)
 				}

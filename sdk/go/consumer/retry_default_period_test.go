@@ -12,10 +12,12 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// The loop retries a failing message for an hour by default. After a Retryable error, the delay grows
+// to a few minutes. After an unknown outcome, the runs come at 56s, 225s, 15 minutes and an hour.
 func TestDefaultRetryPeriodCarriesAMessageThroughAnOutage(t *testing.T) {
 	for name, c := range map[string]struct {
 		err            error
-		outage, within time.Duration
+		outage, within time.Duration // how long the handler fails, and by when it must have succeeded
 	}{
 		"brief":                  {warifu.Retryable(errHandler), 25 * time.Second, 90 * time.Second},
 		"long":                   {warifu.Retryable(errHandler), 30 * time.Minute, 33 * time.Minute},
@@ -56,6 +58,7 @@ func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
 		if want := []time.Duration{0, 56 * time.Second, 225 * time.Second, 15 * time.Minute, time.Hour}; !slices.Equal(got, want) {
 			r.Errorf("runs at %v, want %v", got, want)
 		}
+		// The loop logs this line for an event that it suspects of a crash.
 		if r.countLogLines("runs alone") > 0 {
 			r.Error("a failure counted as a crash")
 		}

@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// The loop retries a failing message until its retry period ends, and then dead-letters it. It logs
+// "runs alone" for an event that it suspects of crashing a worker.
+
 // useInbox replaces the service handler by an inbox on SQLite.
 func (r *loopTest) useInbox() {
 	must := func(_ any, err error) {
@@ -35,8 +38,8 @@ func (r *loopTest) useInbox() {
 	})
 }
 
-// An ordered message is never parked, so no header can carry its retry schedule. The loop stores the
-// schedule in retry markers, which the next worker reads.
+// An ordered message never moves to the retry queue, so no header can carry its retry schedule. The
+// loop stores the schedule in retry markers, events of its own that the next worker reads.
 func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 	const period = 12 * time.Minute
 	for name, c := range map[string]struct {
@@ -69,6 +72,7 @@ func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
 				if deploys < int(period/c.lifetime) || deploys > c.deploysMax {
 					r.Errorf("the dead letter took %d deploys, want %d to %d", deploys, int(period/c.lifetime), c.deploysMax)
 				}
+				// The last run logs a dead letter instead of a failure.
 				if runs := r.countLogLines("handler failed") + 1; c.costly && runs != 5 || r.countLogLines("runs alone") > 0 {
 					r.Errorf("%d runs in %d deploys, want 5 if costly, and none counted as a crash", runs, deploys)
 				}
@@ -129,6 +133,7 @@ func TestFailedRetryMarkerIsLogged(t *testing.T) {
 	})
 }
 
+// The two workers retry for 3 + 14 minutes of the 20. The handler recovers 75 minutes after the start.
 func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod, r.broker.deliveryLimit = 20*time.Minute, 100

@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// The loop retries a failing message until its retry period ends, and then dead-letters it. For a delay
+// of more than 16s, it parks the message in a retry queue. An ordered message waits in place instead.
+
 // failureTimes makes every run fail. The returned function lists the runs' times, counted from now.
 func (r *loopTest) failureTimes(err error) func() []time.Duration {
 	var mu sync.Mutex
@@ -53,6 +56,7 @@ func TestRetriesEndWithThePeriod(t *testing.T) {
 				r.wantDeadLetterCount(0)
 				elapse(2 * time.Second)
 				r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
+				// The delay doubles from a second up to about a minute.
 				if n := len(failures()); n < 12 || n > 30 {
 					r.Errorf("runs at %v, want 12 to 30", failures())
 				}
@@ -73,7 +77,7 @@ func TestRetrySettingsWithoutAPeriodCountAttempts(t *testing.T) {
 				r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 				r.send("a")
 				r.start()
-				elapse(16 * time.Second)
+				elapse(16 * time.Second) // five attempts, with delays of up to 1, 2, 4 and 8s
 				r.wantDeliveredAckedReleased(1, 1, 0, consumer.ReasonHandlerFailed)
 			})
 		})
@@ -118,6 +122,7 @@ func TestPeriodContinuesAfterTheBrokerTakesAMessageBack(t *testing.T) {
 		r.cfg.RetryPeriod = 10 * time.Minute
 		r.failHandlerFor("", forever, warifu.Retryable(errHandler))
 		r.start()
+		// Three deliveries of 4 minutes each add up to more than the period.
 		for range 3 {
 			revoked := make(chan struct{})
 			r.broker.update(func(s *brokerState) { s.revoked = revoked })
@@ -129,6 +134,7 @@ func TestPeriodContinuesAfterTheBrokerTakesAMessageBack(t *testing.T) {
 	})
 }
 
+// Several events that fail in a row look like an outage, and pause the loop. Their retries must not.
 func TestParkedFailuresAreNoOutage(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod = 10 * time.Minute
@@ -143,6 +149,7 @@ func TestParkedFailuresAreNoOutage(t *testing.T) {
 	})
 }
 
+// A run that times out may have had an effect, so it gets only the default of 5 attempts.
 func TestTimeoutsAreLimitedByMaxAttempts(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.RetryPeriod, r.cfg.HandlerTimeout = 10*time.Minute, time.Second
@@ -157,6 +164,7 @@ func TestTimeoutsAreLimitedByMaxAttempts(t *testing.T) {
 	})
 }
 
+// The forged headers describe a used-up retry period. The message must still be retried.
 func TestProducerCannotSetTheRetryState(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.failHandlerFor("", 3*time.Second, warifu.Retryable(errHandler))
@@ -182,6 +190,7 @@ func TestEventThatCrashedThreeTimesRunsAgainAfterThePeriod(t *testing.T) {
 	})
 }
 
+// The period is 4 minutes. The handler recovers after 7, of which the 5 in the gap must not count.
 func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
 	for name, gap := range map[string]func(*loopTest){
 		"no worker":   func(r *loopTest) { _ = r.stop(); elapse(5 * time.Minute); r.start() },
@@ -219,6 +228,7 @@ func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
 	})
 }
 
+// "a" fails for 70 minutes, of which an hour is a reported outage. The other 10 are within the period.
 func TestDuplicatesDoNotUseUpThePeriodDuringAnOutage(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		start := time.Now()

@@ -33,7 +33,7 @@ func TestShutdownDuringAnOutageHasOneDeadline(t *testing.T) {
 				r.useNewServer(closeMayFail{r.T})
 				r.server.Consumer("orders", warifutest.Policy{Hold: true, Lease: time.Minute})
 				r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(c.work); return nil }
-				r.broker.releaseHangs, r.broker.forwardErr = c.brokerHangs, errHandler
+				r.broker.releaseHangs, r.broker.forwardErr = c.brokerHangs, errHandler // no copy can carry the completions
 				r.send("a", "it's b")
 				r.start()
 				elapse(time.Second)
@@ -91,6 +91,7 @@ func TestShutdownNamesInterruptedEvents(t *testing.T) {
 }
 
 func TestHandlerThatOutlastsDrainTimeoutCausesAWarning(t *testing.T) {
+	// The default DrainTimeout, for which a shutdown waits for handlers, is 25s.
 	for work, want := range map[time.Duration]int{24 * time.Second: 0, 45 * time.Second: 1} {
 		t.Run(work.String(), func(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {

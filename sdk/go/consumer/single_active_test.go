@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// With SingleActive, only the worker that holds a lease in Warifu fetches messages. The others stand by.
+// With SingleActive, only the worker that holds a lease of 10s in Warifu fetches messages. The others
+// stand by.
 
 type electedWorker struct {
 	*consumer.Consumer
@@ -62,7 +63,8 @@ func TestStandbyTakesOverSoonAfterACleanStop(t *testing.T) {
 }
 
 func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
-	// Without a way to take messages back, the successor allows for a whole shutdown.
+	// With OrderPerConnection, the successor cannot take messages back. It waits for as long as the first
+	// worker's shutdown can take, which is the map's value.
 	for order, takeover := range map[consumer.Order]time.Duration{consumer.OrderPerWorker: 0, consumer.OrderPerConnection: 29 * time.Second} {
 		t.Run(takeover.String(), func(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {
@@ -78,12 +80,15 @@ func TestWorkerThatLosesItsLeaseReturnsItsMessagesAndStandsBy(t *testing.T) {
 				r.wantStandby(first, true)
 				r.wantStandby(second, false)
 				r.wantEffects("a", "b", "c")
+				// The first worker releases the 3 messages, and the second acknowledges them.
 				r.wantDeliveredAckedReleased(6, 3, 3)
 			})
 		})
 	}
 }
 
+// The first worker loses its lease, and the second stops while it waits for the first to shut down. The
+// third must not skip that wait.
 func TestNewStandbyWaitsForThePredecessorToo(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		first, second := r.startElected(), r.startElected()
@@ -110,6 +115,7 @@ func TestWorkerThatCannotWorkResignsOnce(t *testing.T) {
 		link.Unavailable(1<<30, warifutest.CallClaim)
 		r.send("a")
 		elapse(10 * time.Minute)
+		// After 45s without a claim, the worker releases "a" and stands by. It is then elected again, and keeps it.
 		r.wantDeliveredAckedReleased(2, 0, 1)
 	})
 }
@@ -147,6 +153,7 @@ func TestSingleActiveRefusesASetUpThatCannotWork(t *testing.T) {
 	}
 }
 
+// The loop warns if messages have order keys, and the broker does not keep their order across workers.
 func TestOrderKeysWithoutSingleActiveCauseOneWarning(t *testing.T) {
 	for name, c := range map[string]struct {
 		order    consumer.Order

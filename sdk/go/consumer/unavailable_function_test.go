@@ -22,6 +22,7 @@ func downFor(d time.Duration) func() error {
 	}
 }
 
+// panicOn reports an outage from a function that cannot return an error.
 func panicOn(err error) {
 	if err != nil {
 		panic(err)
@@ -127,6 +128,7 @@ func TestRestartsWhileAFunctionIsUnavailableLoseNothing(t *testing.T) {
 	}
 }
 
+// A crash leaves "a" in doubt. The recovery lookup, which checks for its effect, is down for 2 minutes.
 func TestUnavailableLookupKeepsTheMessageInOrder(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
@@ -161,7 +163,8 @@ func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
 	}
 }
 
-// An earlier delivery may have run under the original's sequence number, which the copy has lost.
+// The message was parked (copied to a retry queue) before its ID could be read. An earlier delivery may
+// have run under the original's sequence number, which the copy has lost.
 func TestCopyParkedWithoutItsBrokerAssignedIDDoesNotRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }

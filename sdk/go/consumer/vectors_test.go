@@ -17,6 +17,8 @@ import (
 
 const vectorsDir = "../../vectors/consumer"
 
+// workerVectors are the cases that all SDKs share. Row names the row of the reference that a case
+// covers, and Adapter is a warning that the broker's adapter reports.
 type workerVectors struct {
 	Format  int
 	Startup []struct {

@@ -50,6 +50,8 @@ func TestCallThatOutlivesItsWrapperLearnsOfAnExpiredLease(t *testing.T) {
 	})
 }
 
+// "a" has crashed two workers, so it runs alone, under a second claim called its crash marker. The
+// wrapper also handles "a/receipt", which gives the second effect.
 func TestWrapperRunsTwoEventsOfAnInterruptedMessage(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.simulateCrashes(2, "a")

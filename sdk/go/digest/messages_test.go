@@ -2,6 +2,7 @@ package digest
 
 import "testing"
 
+// messageFile lists invalid documents and invalid schemes, each with its expected error message.
 type messageFile struct {
 	Format    int `json:"format"`
 	Documents []struct {

@@ -29,6 +29,7 @@ func loadVectors[T any](t testing.TB, file string) (cases T) {
 	return cases
 }
 
+// selectionCase has the JSON pointers that select which parts of a document are hashed.
 type selectionCase struct {
 	Include  []string `json:"include"`
 	Optional []string `json:"optional"`

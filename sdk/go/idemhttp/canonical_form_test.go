@@ -10,8 +10,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// The form digest is stored, so it must not change. The expected values were computed
-// without this package, from the definition in sdk/vectors/README.md.
+// The form digest is a hash of a request's form fields, which detects a key reused for other content.
+// It is stored, so it must not change. The expected values were computed without this package, from
+// the definition in sdk/vectors/README.md.
 func TestFormDigestIsStable(t *testing.T) {
 	t.Parallel()
 	const urlencoded, multipart = "application/x-www-form-urlencoded", "Multipart/Form-Data; boundary=x"
@@ -29,6 +30,7 @@ func TestFormDigestIsStable(t *testing.T) {
 		"too many fields": {urlencoded, strings.Repeat("a&", formFieldsMax) + "a", ""},
 	} {
 		got := "no claim"
+		// The backend records the digest and then reports the key as in flight, which gives a 409.
 		m := newMiddleware(t, backendFunc(func(_ context.Context, e warifu.Event, _ warifu.Handler) (warifu.Result, error) {
 			got = ""
 			for _, d := range e.Digests {

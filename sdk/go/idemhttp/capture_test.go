@@ -89,6 +89,7 @@ func TestOversizedResponseIsSentWholeButReplayedWithoutItsBody(t *testing.T) {
 					w.Header().Set("Content-Length", strconv.Itoa(c.size))
 				}
 				w.WriteHeader(http.StatusCreated)
+				// Write the body in parts of 100 bytes.
 				for part := range bytes.SplitAfterSeq(bytes.Repeat([]byte(strings.Repeat("b", 99)+"\n"), c.size/100+1), []byte("\n")) {
 					part = bytes.ReplaceAll(part, []byte("\n"), []byte("b"))
 					sent := min(len(part), len(body))
@@ -254,6 +255,7 @@ func TestCapturingWriterFollowsTheResponseWriterContract(t *testing.T) {
 			_, _ = io.WriteString(w, "short")
 		},
 	} {
+		// These are the expected status, body and Content-Length of each handler above, in order.
 		want := []struct {
 			status int
 			body   string

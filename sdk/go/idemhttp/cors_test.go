@@ -84,11 +84,12 @@ func TestReplaysAndErrorsHaveTheApplicationsCORSHeaders(t *testing.T) {
 				wantAppCORS(t, w, origin)
 			}
 			h.handle = func(w http.ResponseWriter, _ *http.Request) {
-				send(shopOrigin, "x", http.StatusConflict)
+				send(shopOrigin, "x", http.StatusConflict) // a duplicate while the first request is in flight
 				w.Header().Add("Access-Control-Expose-Headers", "X-Order")
 				w.Header().Add("Vary", "Accept")
 				w.WriteHeader(http.StatusCreated)
 			}
+			// Each origin gets the response or its replay, an error for other content, and one for an empty key.
 			for _, origin := range []string{shopOrigin, partnerOrigin, deniedOrigin, shopOrigin} {
 				send(origin, "x", http.StatusCreated)
 				send(origin, "y", http.StatusUnprocessableEntity)
@@ -121,10 +122,12 @@ func TestStoredCORSHeadersApplyOnlyToTheirOriginAndPolicy(t *testing.T) {
 	wantRuns(t, h, 1)
 }
 
+// The middleware caches the application's preflight responses, to put CORS headers on its own errors.
 func TestPreflightCacheIsPerRouteRevocableAndBounded(t *testing.T) {
 	t.Parallel()
 	m, _ := newMiddlewareAndServer(t, nil)
 	app := m.Wrap(appCORS(createdHandler()))
+	// allowed reports whether the error for an empty key has the CORS permission.
 	allowed := func(path string) bool {
 		return post(app, path, "", withKey(""), withHeader("Origin", shopOrigin)).Header().Get("Access-Control-Allow-Origin") != ""
 	}

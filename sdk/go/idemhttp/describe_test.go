@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A 502 leaves the outcome unknown. Under Hold, the key is then in doubt once its lease expires: retries
+// are refused until an operator, who needs the event ID, resolves it.
 func TestRequestInDoubtIsTraceableByEventIDWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	var logs strings.Builder
@@ -55,8 +57,9 @@ func TestRecordDescriptionHasTheRouteAndKeyButNoSecrets(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	for _, c := range []struct {
-		pattern, path, route, reference string
-		change                          func(*Config)
+		pattern, path    string // of the mux and of the request
+		route, reference string // the expected description
+		change           func(*Config)
 	}{
 		{"POST example.com/users/{name}/{$}", "/users/ann/", "/users/{name}/", "k1", nil},
 		{"/hooks/S3cret", "/hooks/S3cret", "/hooks/*", "k1", nil},

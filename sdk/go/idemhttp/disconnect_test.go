@@ -18,6 +18,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// lostClients are the ways to lose a client: it disconnects before the response, disconnects after
+// the first byte, or stays connected without reading.
 var lostClients = []string{"leaves early", "leaves midway", "stalls"}
 
 // loseClient serves one request on a socket, and waits until the middleware has returned.
@@ -73,6 +75,7 @@ func abortOn(err error) {
 	}
 }
 
+// The retry is a replay only if the first request's response was stored.
 func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 	t.Parallel()
 	body, file := make([]byte, 1<<20), filepath.Join(t.TempDir(), "export")
@@ -144,6 +147,7 @@ func TestEndlessStreamEndsAndCompletesWhenItsClientIsLost(t *testing.T) {
 	}
 }
 
+// A value under txKey marks the request as running in a database transaction.
 func TestInterruptedStreamRollsBack(t *testing.T) {
 	t.Parallel()
 	backend := backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {

@@ -33,6 +33,7 @@ func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 		first, retry int // the statuses of the first request and of the retry
 		runs         int32
 	}{
+		// A retry waits for up to 30s. "takes over" means that it is granted the expired lease.
 		"after the loss":            {40 * time.Second, 201, 409, 1},
 		"waits for the response":    {25 * time.Second, 201, 201, 1},
 		"takes over a success":      {time.Second, 201, 201, 1},
@@ -63,6 +64,7 @@ func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 	}
 }
 
+// The first run loses its lease and hangs. It blocks retries for overdueMax, counted from the first.
 func TestHungHandlerBlocksRetriesForALimitedTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -61,6 +61,7 @@ func (f backendFunc) Do(ctx context.Context, e warifu.Event, handler warifu.Hand
 	return f(ctx, e, handler)
 }
 
+// countingHandler counts how often the middleware lets a request through to handle.
 type countingHandler struct {
 	runs   atomic.Int32
 	handle http.HandlerFunc

@@ -17,6 +17,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// post sends the Idempotency-Key "k1" from the account "acme", unless an edit changes that. A principal
+// is the caller's identity, and a problem is an RFC 9457 error response.
+
 func TestRetryIsReplayed(t *testing.T) {
 	t.Parallel()
 	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Clock = func() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) } },
@@ -249,7 +252,8 @@ func TestConcurrentRequestsRunOnce(t *testing.T) {
 	}
 }
 
-// Once the lease has expired, a retry runs again, or is in doubt under the Hold policy.
+// Once the 30s lease has expired, a retry runs again. Under the Hold policy, the key is in doubt
+// instead, and retries are refused until an operator resolves it.
 func TestPanicBlocksTheKeyUntilItsLeaseExpires(t *testing.T) {
 	t.Parallel()
 	for _, hold := range []bool{false, true} {
@@ -284,6 +288,7 @@ func recoverFrom(f func()) (value any) {
 	return nil
 }
 
+// The default redelivery window is 24 hours.
 func TestRequestOlderThanTheWindowIsRejected(t *testing.T) {
 	t.Parallel()
 	var srv *warifutest.Server
@@ -368,6 +373,7 @@ func TestSilentHandlerAfterItsDeadlineHasAnUnknownOutcome(t *testing.T) {
 	})
 }
 
+// Failing open runs the handler unprotected, without a grant. The client journals the run locally.
 func TestStoreOutageFailsOpenOrClosedByTheConsumersPolicy(t *testing.T) {
 	t.Parallel()
 	for _, open := range []bool{false, true} {

@@ -22,6 +22,7 @@ func TestInvalidWebhookConfigsAreRejected(t *testing.T) {
 	t.Parallel()
 	backend, valid := completionLosingBackend(nil), GitHubWebhook("secret")
 	handle := func(context.Context, Delivery) error { return nil }
+	// Each webhook has a missing, empty or malformed secret.
 	for i, webhook := range []*Webhook{{}, StripeWebhook(), GitHubWebhook(""), ShopifyWebhook("a", ""), StandardWebhook("whsec_"), StandardWebhook("whpk_abc")} {
 		_, middlewareErr := New(Config{Backend: backend, Consumer: consumer, Webhook: webhook})
 		_, receiverErr := NewReceiver(ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: webhook, Handle: handle})
@@ -70,6 +71,7 @@ func TestClosedBodyIsASetUpError(t *testing.T) {
 	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x", closed), &internal)
 }
 
+// If the inner mount of outer claimed the key again, it would find it in flight and respond 409.
 func TestKeyIsClaimedOnceAroundAnotherConsumer(t *testing.T) {
 	t.Parallel()
 	outer, srv := newMiddlewareAndServer(t, nil)
@@ -98,7 +100,7 @@ func TestPanicAfterAProvablyCompleteResponseStillStoresIt(t *testing.T) {
 	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) }, warifutest.Policy{})
 	for i, c := range []struct {
 		header, value, body string
-		status, retry       int
+		status, retry       int // the handler's status, and the one that the retry gets
 	}{
 		{"Content-Length", "4", "done", http.StatusCreated, http.StatusCreated},
 		{"Content-Length", "5", "half", http.StatusCreated, http.StatusConflict},

@@ -27,6 +27,7 @@ func wantObserved(t *testing.T, c *warifu.Client, want warifu.ObserveStats) {
 func TestEnforcingMiddlewareReplaysObservedResponses(t *testing.T) {
 	t.Parallel()
 	srv, h, form := warifutest.NewServer(t), createdHandler(), withHeader("Content-Type", "application/x-www-form-urlencoded")
+	// The second form has the same fields in another order, and the third has other content.
 	for _, step := range []struct {
 		body string
 		want warifu.ObserveStats
@@ -70,6 +71,7 @@ func TestObservingRefusesNoRequest(t *testing.T) {
 			t.Errorf("%s: response = %d %s, want the handler's 201", name, w.Code, w.Body)
 		}
 	}
+	// All 8 requests count as unusable. The one whose fingerprint fails is still recorded.
 	wantObserved(t, c, warifu.ObserveStats{Recorded: 1, Unusable: 8})
 }
 
@@ -80,6 +82,7 @@ func TestObservedWebhooksAreStillAuthenticated(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		c := observingClient(srv)
 		e := newEndpoint(t, kind, c)
+		// Hook 1, its duplicate, hook 2, no delivery ID, and a wrong signature. The last argument is the total runs.
 		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 1)
 		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 2)
 		e.want(t, e.postGitHub("2", "{}"), http.StatusOK, 3)
@@ -87,6 +90,7 @@ func TestObservedWebhooksAreStillAuthenticated(t *testing.T) {
 		e.want(t, e.postGitHub("1", "{}", withHeader("X-Hub-Signature-256", "sha256="+hmacSignature(nil))), http.StatusForbidden, 4)
 		unusable := map[string]uint64{"receiver": 1, "middleware": 2}[kind] // the middleware is mounted twice
 		wantObserved(t, c, warifu.ObserveStats{Recorded: 2, Duplicates: 1, Unusable: unusable})
+		// An enforcing endpoint treats both observed deliveries as duplicates.
 		e = newEndpoint(t, kind, srv.Client())
 		e.want(t, e.postGitHub("1", "{}"), http.StatusOK, 0)
 		e.want(t, e.postGitHub("2", "{}"), http.StatusOK, 0)

@@ -50,6 +50,7 @@ func newEchoService(t *testing.T, change func(*Config)) *echoService {
 	return s
 }
 
+// pay makes a unary call. An empty key sends no Idempotency-Key.
 func (s *echoService) pay(t *testing.T, key string, fields map[string]any, options ...connect.ClientOption) error {
 	t.Helper()
 	message, err := structpb.NewStruct(fields)

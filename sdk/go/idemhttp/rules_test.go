@@ -32,11 +32,11 @@ type ruleVectors struct {
 		TrailingSlash  string   `json:"trailing_slash"`
 		Path, Location string
 		Status         int
-		Released       bool
+		Released       bool // the response is not stored, so a retry runs
 	}
 	CORS []struct {
-		Stored, Origin string
-		Kept           bool
+		Stored, Origin string // the stored Access-Control-Allow-Origin, and the retry's Origin
+		Kept           bool   // the replay has the stored CORS headers
 	}
 }
 

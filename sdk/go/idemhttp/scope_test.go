@@ -23,6 +23,7 @@ func TestSessionCookieIsTheCaller(t *testing.T) {
 
 func TestScopeSeparatesHostsAndOrganizations(t *testing.T) {
 	t.Parallel()
+	// The three requests share a key. The map's keys are how many of them each scope tells apart.
 	for runs, scope := range map[int32]Scope{1: {}, 2: {Host: true}, 3: {Host: true, Headers: []string{"X-Org"}}} {
 		m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Scope = scope })
 		h := createdHandler()
@@ -101,6 +102,7 @@ func TestPreviousSettingsKeepOldKeysReplaying(t *testing.T) {
 			}
 		}
 		wantStatus(t, post(during, "/orders/", "x", signedIn, withKey("only a cookie"), withHeader("X-Account", "")), http.StatusCreated)
+		// The handler ran for the old key, for "new" on each of two hosts, and for "only a cookie".
 		wantRuns(t, h, 4)
 	}
 	run(t, nil, warifutest.NewServer(t).Client())
@@ -112,6 +114,7 @@ func TestPreviousSettingsKeepOldKeysReplaying(t *testing.T) {
 func TestUnfinishedKeyStaysUnderItsPreviousEventID(t *testing.T) {
 	t.Parallel()
 	before, srv := newMiddlewareAndServer(t, nil)
+	// A 502 leaves the key "unknown" in flight, and a 429 releases the default key.
 	post(before.Wrap(fixedResponseHandler(http.StatusBadGateway, "")), "/orders", "x", withKey("unknown"))
 	post(before.Wrap(fixedResponseHandler(http.StatusTooManyRequests, "")), "/orders", "x")
 	h, m := createdHandler(), newMiddleware(t, srv.Client(), changeEventIDSettings)

@@ -47,6 +47,7 @@ func TestStalledClientIsDroppedAndTheResponseStillStored(t *testing.T) {
 			}
 			defer func() { _ = stalled.Body.Close() }()
 
+			// The first client reads nothing. The retry waits until that client is dropped.
 			wantReplay(t, post(m.Wrap(h), "/export", ""), true)
 			wantRuns(t, h, 1)
 			if _, err := io.Copy(io.Discard, stalled.Body); err == nil {

@@ -109,6 +109,7 @@ func TestReleaseLetsARetryRunAgain(t *testing.T) {
 	}
 }
 
+// Fail reports that the handler's outcome is unknown, whatever status it writes.
 func TestFailLeavesTheKeyInFlightAndHidesASuccess(t *testing.T) {
 	t.Parallel()
 	m, _ := newMiddlewareAndServer(t, nil)

@@ -94,6 +94,7 @@ func TestReplayedHeaderCanBeRenamed(t *testing.T) {
 	}
 }
 
+// The stored headers have a size limit. X-Long does not fit beside the others.
 func TestOversizedHeadersAreDroppedButTheResponseIsStored(t *testing.T) {
 	t.Parallel()
 	m, _ := newMiddlewareAndServer(t, nil)
@@ -107,6 +108,7 @@ func TestOversizedHeadersAreDroppedButTheResponseIsStored(t *testing.T) {
 	post(m.Wrap(h), "/orders", "x")
 	w := post(m.Wrap(h), "/orders", "x")
 	wantReplay(t, w, true)
+	// Location has 1 + 500 bytes, and Content-Type 5 + 300.
 	if len(w.Header().Get("Location")) != 501 || w.Header().Get("X-Short") != "s" || w.Header().Get("X-Long") != "" || len(w.Header().Get("Content-Type")) != 305 {
 		t.Errorf("replayed headers = %v, want all except X-Long", w.Header())
 	}
@@ -129,7 +131,7 @@ func TestIncompleteRecordIsReplayedInPartOrReportedGone(t *testing.T) {
 		body    string
 	}{
 		{"complete", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Body: []byte("no")}, 402, nil, "no"},
-		{"body shredded", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Omitted: warifu.Shredded}, 402, nil, ""},
+		{"body destroyed", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Omitted: warifu.Shredded}, 402, nil, ""},
 		{"resolved by an operator", warifu.Stored{Outcome: warifu.Succeeded, Body: []byte("paid")}, 200, nil, "paid"},
 		{"success without a response", warifu.Stored{Outcome: warifu.Succeeded, Omitted: warifu.StoreFull}, 200, nil, ""},
 		{"rejection without a response", warifu.Stored{Outcome: warifu.Rejected, Omitted: warifu.StoreFull}, 410, &responseGone, ""},

@@ -43,6 +43,7 @@ func (s *keyLog) seen() []string {
 	return slices.Clone(s.keys)
 }
 
+// send makes the request through a Transport with the retry settings.
 func (s *keyLog) send(t *testing.T, retry Retry, r *http.Request) (status int, body string, err error) {
 	t.Helper()
 	retry.Delay = time.Millisecond
@@ -98,6 +99,7 @@ func TestTransportRetriesWithTheSameKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The handler has also run for the new key, and once for "mine".
 	wantRuns(t, h, 3)
 }
 

@@ -33,7 +33,8 @@ func onEachDatabase(t *testing.T, run func(t *testing.T, db *sql.DB, backend Bac
 	}
 }
 
-// newStockDatabase returns a database with a stock of 100, and a backend that uses its inbox.
+// newStockDatabase returns a database with a stock of 100, and a backend that uses its inbox: a table
+// that records each request in the same transaction as its effect.
 func newStockDatabase(t *testing.T, driver string) (*sql.DB, Backend) {
 	t.Helper()
 	dialect, url := "sqlite", filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
@@ -112,7 +113,7 @@ func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backe
 	for i, c := range []struct {
 		path     string
 		status   int32
-		left     int
+		left     int // the stock after the request
 		replayed bool
 	}{
 		{"/1", 500, 100, false}, // rolled back, so the next try runs

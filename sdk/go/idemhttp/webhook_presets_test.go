@@ -83,6 +83,7 @@ type endpoint struct {
 	log    bytes.Buffer
 }
 
+// eachEndpoint runs test for both ways to serve a webhook.
 func eachEndpoint(t *testing.T, test func(t *testing.T, kind string)) {
 	t.Helper()
 	for _, kind := range []string{"receiver", "middleware"} {
@@ -155,6 +156,7 @@ func TestDeliveryRunsOnceForEachGitHubHook(t *testing.T) {
 			}
 		}
 		e := newEndpoint(t, kind, srv.Client())
+		// While hook 1 runs, its duplicate is in flight, and hook 2 runs as a separate event.
 		e.during = func() {
 			e.during = func() {}
 			wantClaim(vector.event(vector.ID), warifu.InProgress) // an older receiver
@@ -164,16 +166,19 @@ func TestDeliveryRunsOnceForEachGitHubHook(t *testing.T) {
 		for _, hook := range []string{"1", "2", "1", ""} {
 			e.want(t, e.postGitHub(hook, "x"), http.StatusOK, 2)
 		}
+		// The server has the first hook's event, under both of its digests, and the second hook's event.
 		wantClaim(vector.event(vector.ID), warifu.Duplicate)
 		wantClaim(v.Hook.event(vector.ID), warifu.Duplicate)
 		wantClaim(vector.event(vector.SecondID), warifu.Duplicate)
 
+		// After an operator forgets the first event, only hook 1 runs again.
 		srv.Forget(consumer, vector.ID)
 		e.want(t, e.postGitHub("2", "x"), http.StatusOK, 2)
 		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 3)
 	})
 }
 
+// Under Hold, the earlier release's expired lease puts the event in doubt until it completes.
 func TestWebhookClaimedByAnEarlierReleaseDoesNotRunAgain(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
@@ -192,7 +197,7 @@ func TestWebhookClaimedByAnEarlierReleaseDoesNotRunAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 0)
-		e.wantLogged(t, "delivery=d-1", 2)
+		e.wantLogged(t, "delivery=d-1", 2) // once for each problem
 	})
 }
 
@@ -289,12 +294,13 @@ func TestWebhookProblemLogIsRateLimited(t *testing.T) {
 			e.wantLogged(t, "problem=key-invalid", 1)
 			time.Sleep(time.Minute)
 			e.postGitHub("1", "x", forged)
-			e.wantLogged(t, "suppressed=40", 1)
+			e.wantLogged(t, "suppressed=40", 1) // 100 - 60
 			e.wantLogged(t, "canary", 0)
 		})
 	})
 }
 
+// The budget limits the memory of the bodies that all endpoints are reading. It never shrinks.
 func TestBodyBudgetHoldsFiveBodiesAndAtLeast64MiB(t *testing.T) {
 	t.Parallel()
 	budget := new(BodyBudget)
@@ -305,7 +311,7 @@ func TestBodyBudgetHoldsFiveBodiesAndAtLeast64MiB(t *testing.T) {
 	}
 }
 
-// The budget holds five bodies, and each handler takes 20s.
+// The budget holds five bodies, and each handler takes 20s. A request waits for memory for at most 30s.
 func TestWebhookBurstWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
@@ -348,6 +354,7 @@ func TestStalledUploadsAreEvictedForANewDelivery(t *testing.T) {
 		body := largestBody().text
 		stalled, hangUp := io.Pipe()
 		var senders sync.WaitGroup
+		// 100 uploads stall after 100 KiB, and then 5 after 23 MiB. Together they fill the 125 MiB.
 		for i := range 105 {
 			sent := body[:100<<10]
 			if i >= 100 {
@@ -380,6 +387,7 @@ func (r steadyReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Only five of the seven bodies fit in the budget at once. The other two must wait for them.
 func TestWebhookSteadyUploadsAreNotEvicted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

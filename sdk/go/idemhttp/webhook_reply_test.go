@@ -56,6 +56,7 @@ func (r *responder) want(t *testing.T, status int, body string, runs int) http.H
 	return w.Header()
 }
 
+// extractorOf reads the ID from the fields: JSON pointers if they start with "/", else form fields.
 func extractorOf(fields []string) Extractor {
 	switch {
 	case len(fields) > 1:
@@ -77,6 +78,7 @@ func TestDeliveryIDsMatchTheVectors(t *testing.T) {
 					c.ID, c.Optional, c.Fingerprint = extractorOf(v.Fields), optional, IDOnly()
 				})
 				w := post(r, "/hooks", v.Body, withHeader("Content-Type", v.Type))
+				// A vector's Problem applies, except that an optional ID may be absent (NoID).
 				if v.Problem != "" && (!optional || !v.NoID) {
 					wantProblem(t, w, problems[v.Problem])
 				} else if got := w.Header().Get(headerEventID); w.Body.String() != "done" || got != v.EventID {
@@ -144,6 +146,8 @@ func TestAnOversizedReplyIsSentOnce(t *testing.T) {
 	}
 }
 
+// The confirmation is the receiver's default response. It is sent for a delivery that a handler
+// without replies completed, and for a rejected one.
 func TestARecordWithoutAReplyGetsTheConfirmation(t *testing.T) {
 	t.Parallel()
 	client := warifutest.NewServer(t).Client()
@@ -169,6 +173,7 @@ func TestAReplyIsReplayedAfterTheBodyHasVaried(t *testing.T) {
 	r.want(t, http.StatusOK, "done", 2)
 }
 
+// With Optional, such a request runs unprotected: without a claim or deduplication.
 func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
 	t.Parallel()
 	noClaims := backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {

@@ -143,45 +143,46 @@ func TestFailedDeliveryGetsAProblemWithAcceptedFalse(t *testing.T) {
 	}
 }
 
+// A sender calls Accepted to learn whether a response confirms its delivery, here "o-1".
 func TestAcceptedRequiresTheSameIDAndABooleanTrue(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		status int
 		body   string
-		ok     bool
+		ok     bool // the expected result
 		proof  bool // the body is a valid confirmation or denial, so there is no ErrNoProof
 	}{
-		{"yes", 200, `{"id":"o-1","accepted":true}`, true, true},
-		{"yes, with more", 202, ` {"accepted" : true, "id" : "\u006f-1", "more": [{"accepted":false}]} `, true, true},
-		{"no", 200, `{"id":"o-1","accepted":false}`, false, true},
-		{"no, as a problem", 422, `{"type":"…","id":"o-1","accepted":false}`, false, true},
+		{"accepted", 200, `{"id":"o-1","accepted":true}`, true, true},
+		{"accepted, with spaces, escapes and other members", 202, ` {"accepted" : true, "id" : "\u006f-1", "more": [{"accepted":false}]} `, true, true},
+		{"denied", 200, `{"id":"o-1","accepted":false}`, false, true},
+		{"denied in a problem document", 422, `{"type":"…","id":"o-1","accepted":false}`, false, true},
 		{"a status alone", 200, ``, false, false},
 		{"a page", 200, `<html>OK</html>`, false, false},
 		{"OK", 200, `"OK"`, false, false},
 		{"true", 200, `true`, false, false},
 		{"an empty object", 200, `{}`, false, false},
 		{"no ID", 200, `{"accepted":true}`, false, false},
-		{"another order's", 200, `{"id":"o-2","accepted":true}`, false, false},
-		{"another order's no", 200, `{"id":"o-2","accepted":false}`, false, false},
-		{"another case", 200, `{"id":"O-1","accepted":true}`, false, false},
+		{"another ID", 200, `{"id":"o-2","accepted":true}`, false, false},
+		{"denial of another ID", 200, `{"id":"o-2","accepted":false}`, false, false},
+		{"ID in another case", 200, `{"id":"O-1","accepted":true}`, false, false},
 		{"a longer ID", 200, `{"id":"o-10","accepted":true}`, false, false},
-		{"a number", 200, `{"id":1,"accepted":true}`, false, false},
+		{"numeric ID", 200, `{"id":1,"accepted":true}`, false, false},
 		{"a list", 200, `[{"id":"o-1","accepted":true}]`, false, false},
 		{"nested", 200, `{"data":{"id":"o-1","accepted":true}}`, false, false},
-		{"text", 200, `{"id":"o-1","accepted":"true"}`, false, false},
-		{"one", 200, `{"id":"o-1","accepted":1}`, false, false},
+		{"true as a string", 200, `{"id":"o-1","accepted":"true"}`, false, false},
+		{"1 for true", 200, `{"id":"o-1","accepted":1}`, false, false},
 		{"null", 200, `{"id":"o-1","accepted":null}`, false, false},
-		{"nothing", 200, `{"id":"o-1"}`, false, false},
-		{"another name", 200, `{"id":"o-1","Accepted":true}`, false, false},
-		{"another name for the ID", 200, `{"ID":"o-1","accepted":true}`, false, false},
-		{"twice", 200, `{"id":"o-1","accepted":false,"accepted":true}`, false, false},
+		{"no accepted member", 200, `{"id":"o-1"}`, false, false},
+		{"capitalized accepted member", 200, `{"id":"o-1","Accepted":true}`, false, false},
+		{"capitalized id member", 200, `{"ID":"o-1","accepted":true}`, false, false},
+		{"two accepted members", 200, `{"id":"o-1","accepted":false,"accepted":true}`, false, false},
 		{"two IDs", 200, `{"id":"o-2","id":"o-1","accepted":true}`, false, false},
-		{"more behind it", 200, `{"id":"o-1","accepted":true}{"id":"o-1","accepted":false}`, false, false},
+		{"trailing document", 200, `{"id":"o-1","accepted":true}{"id":"o-1","accepted":false}`, false, false},
 		{"cut off", 200, `{"id":"o-1","accepted":true`, false, false},
 		{"a server error", 500, `{"id":"o-1","accepted":true}`, false, false},
 		{"a redirect", 302, `{"id":"o-1","accepted":true}`, false, false},
-		{"endless", 200, `{"id":"o-1","accepted":true` + strings.Repeat(" ", confirmationBytesMax) + `}`, false, false},
+		{"oversized", 200, `{"id":"o-1","accepted":true` + strings.Repeat(" ", confirmationBytesMax) + `}`, false, false},
 	} {
 		resp := &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.body))}
 		ok, err := Accepted(resp, "o-1")

@@ -187,7 +187,7 @@ func TestBufferedAndStreamedResponsesReplayOverHTTP2(t *testing.T) {
 	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.ResponseBytesMax = 4 << 10 })
 	for i, c := range []struct {
 		name     string
-		declared bool
+		declared bool // the handler sets Content-Length
 		size     int
 	}{{"buffered", false, 4 << 10}, {"streamed", false, 40 << 10}, {"streamed, declared", true, 40 << 10}} {
 		t.Run(c.name, func(t *testing.T) {
@@ -217,6 +217,7 @@ func TestBufferedAndStreamedResponsesReplayOverHTTP2(t *testing.T) {
 	}
 }
 
+// A client must never receive a complete response that is not stored.
 func TestHTTP2StreamIsAbortedIfItsCompletionIsLost(t *testing.T) {
 	t.Parallel()
 	for _, declared := range []bool{false, true} {
@@ -251,6 +252,7 @@ func TestTrailersAreSentOnceAndNotReplayed(t *testing.T) {
 		m, _ := newMiddlewareAndServer(t, nil)
 		http1 := serveOnSocket(t, m.Wrap(h), nil)
 		http2 := serveOverHTTP2(t, m.Wrap(h))
+		// The first two requests run the handler, and the last two are their replays.
 		for n, got := range []readResponse{http1(), http2(strings.NewReader("x"), withKey("k2")), http1(), http2(strings.NewReader("x"), withKey("k2"))} {
 			want := "6"
 			if n > 1 {

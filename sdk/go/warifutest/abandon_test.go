@@ -13,9 +13,16 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A client abandons an attempt whose grant it never received: it reports the attempt in a Reconcile
+// call, and the server releases the grant. Otherwise the Hold policy would leave the event in doubt,
+// blocked until an operator decides, when the lease expires.
+//
+// A fault's first argument is the number of requests that it affects. With 0, it lasts until End.
+
 var oneTry = warifu.WithRetry(warifu.RetryPolicy{Tries: 1})
 
-// failOpenClient waits for the policy, because a client fails closed until its first fetch ends.
+// failOpenClient returns a client that runs handlers unprotected, without a grant, if a claim fails.
+// It waits for the policy, because a client fails closed until its first fetch ends.
 func failOpenClient(t serverTest) (*warifutest.Link, *warifu.Client) {
 	t.Helper()
 	t.srv.Consumer("inventory", warifutest.Policy{FailOpen: true})
@@ -43,8 +50,6 @@ func wantState(t serverTest, want warifu.State) {
 	}
 }
 
-// A client that never learns of its grant abandons the attempt: it releases the grant with a
-// Reconcile call. Otherwise the Hold policy would leave the event in doubt when the lease expires.
 func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
@@ -59,6 +64,7 @@ func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
 			})
 		}
 		claims.Wait()
+		// The leases expire on the server before any report can arrive.
 		time.Sleep(12 * time.Second)
 		t.srv.Clock.Advance(time.Minute)
 		lost.End()
@@ -70,6 +76,7 @@ func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
 				t.Errorf("event %d: Do = %+v, %v; want it applied", i, result, err)
 			}
 		}
+		// The reports must stop, after at most two requests for each of the 20 events.
 		time.Sleep(time.Minute)
 		sent := link.Requests(warifutest.CallReconcile)
 		time.Sleep(time.Hour)
@@ -81,6 +88,7 @@ func TestAnotherClientRunsEventsWhoseGrantsWereLost(t *testing.T) {
 
 func TestAbandonedAttemptInDoubtIsReleased(t *testing.T) {
 	t.Parallel()
+	// The release comes from the background resends, from the next claim of the event, or from Close.
 	for _, by := range []string{"background", "redelivery", "close"} {
 		t.Run(by, func(t *testing.T) {
 			runWithServer(t, func(t serverTest) {
@@ -121,6 +129,7 @@ func TestRetriedClaimThatFindsItselfInDoubtIsGranted(t *testing.T) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
 		link := t.srv.NewLink()
 		c := link.Client(warifu.WithTimeout(time.Second))
+		// The first try is granted but times out. Its lease expires before the client retries.
 		link.Slow(1, time.Minute, warifutest.CallClaim)
 		expiry := time.AfterFunc(time.Second/2, func() { t.srv.Clock.Advance(time.Minute) })
 		defer expiry.Stop()
@@ -137,6 +146,7 @@ func TestAbandonedAttemptsDoNotCountOrHideAnExpiredLease(t *testing.T) {
 		t.srv.Consumer("inventory", warifutest.Policy{AttemptsMax: 3})
 		link := t.srv.NewLink()
 		c := link.Client(oneTry)
+		// Three abandoned attempts come before each real one. The first real one follows only releases.
 		for run, want := range []warifu.Takeover{warifu.AttemptReleased, warifu.LeaseLapsed, warifu.LeaseLapsed} {
 			for range 3 {
 				loseClaim(t, link, c)
@@ -153,6 +163,7 @@ func TestAbandonedAttemptsDoNotCountOrHideAnExpiredLease(t *testing.T) {
 	})
 }
 
+// The client keeps reporting an abandoned attempt, because a delayed try of its claim can be granted later.
 func TestClaimThatArrivesAfterItWasAbandonedIsReleased(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
@@ -178,6 +189,7 @@ func failRetryably(context.Context, warifu.Grant) (warifu.Completion, error) {
 	return warifu.Completion{}, warifu.Retryable(errors.New("busy"))
 }
 
+// The first attempt's claim is sent twice, so a try may still be in the network after its release.
 func TestDelayedTryOfAReleasedAttemptIsReleased(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("inventory", warifutest.Policy{Hold: true})
@@ -234,6 +246,7 @@ func TestUnprotectedRunIsRecordedAfterAnAbandonedAttempt(t *testing.T) {
 	})
 }
 
+// In each case, the event must stay in progress. A release would let it run twice.
 func TestAttemptThatMayRunIsNotAbandoned(t *testing.T) {
 	t.Parallel()
 	t.Run("the caller chose its ID", func(t *testing.T) {

@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A Link carries a client's requests to the server. A fault's first argument is the number of
+// requests that it affects. With 0, it lasts until End.
+
 // serverTest is a test with its own server. The client runs on synctest's virtual time.
 type serverTest struct {
 	*testing.T
@@ -75,7 +78,7 @@ func btoi(b bool) int {
 
 func TestSlowReplyWithinTheTimeoutUsesUpLeaseTime(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
-		t.srv.Slow(0, 3*time.Second, warifutest.CallClaim).End()
+		t.srv.Slow(0, 3*time.Second, warifutest.CallClaim).End() // an ended fault adds no delay
 		t.srv.Slow(1, time.Second, warifutest.CallClaim)
 		t.srv.Slow(1, time.Second, warifutest.CallClaim) // the delays add up
 		got, err := t.srv.Client().Claim(t.Context(), orderEvent("e"))
@@ -99,6 +102,7 @@ func TestFaultAffectsOnlyItsLinkCallTypeAndCount(t *testing.T) {
 				t.Errorf("client %d: Release = %v, want an error only for client 0", n, err)
 			}
 		}
+		// A client tries each call 3 times by default.
 		if down.Hits() != 3 || faulty.Requests(warifutest.CallRelease) != 3 {
 			t.Errorf("%d hits of %d tries, want 3 of 3", down.Hits(), faulty.Requests(warifutest.CallRelease))
 		}
@@ -107,6 +111,7 @@ func TestFaultAffectsOnlyItsLinkCallTypeAndCount(t *testing.T) {
 		if _, err := a.Do(t.Context(), orderEvent("x"), handlerReturning("")); err != nil {
 			t.Errorf("Do after the fault ended = %v, want success", err)
 		}
+		// A fault on the server affects every link, and ends after its count.
 		lost := t.srv.LoseReplies(2)
 		for n, c := range []*warifu.Client{a, b} {
 			if _, err := c.Lookup(t.Context(), "inventory", "x"); err != nil {
@@ -138,6 +143,7 @@ func TestCountedFaultSkipsPolicyFetchesUnlessItNamesThem(t *testing.T) {
 	})
 }
 
+// Failing open gives the decision Unprotected: the caller may run the event without deduplication.
 func TestStoreOutageFailsOpenOrClosedByPolicyAndAppliesNothing(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("open", warifutest.Policy{FailOpen: true})
@@ -219,6 +225,7 @@ func TestRestartDoesNotStrandAWaitingClaim(t *testing.T) {
 	})
 }
 
+// Under the Hold policy, an expired lease puts its event in doubt until an operator resolves it.
 func TestResolvingAnEventInDoubtDecidesItsNextClaim(t *testing.T) {
 	runWithServer(t, func(t serverTest) {
 		t.srv.Consumer("payments", warifutest.Policy{Hold: true})

@@ -12,11 +12,12 @@ import (
 )
 
 // Behind a load balancer, a frozen server times out every call in flight, but the retries reach
-// another server. The client must retry them all rather than fail open.
+// another server. The client must retry them all rather than fail open, which would run the events
+// without deduplication.
 func TestSimultaneousTimeoutsAreRetriedWithoutFailingOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const calls = 40 // more than the retry budget pays for
+		const calls = 40 // the retry budget alone pays for 5 retries after timeouts
 		server := warifutest.NewServer(t)
 		server.Clock.Run()
 		server.Consumer("orders", warifutest.Policy{FailOpen: true})

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/server/tenant"
 )
 
-// setWorkerKey makes key the workers' only valid key.
+// setWorkerKey makes key the workers' only valid key. The server's second key stays as it is.
 func (s *Server) setWorkerKey(key tenant.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,6 +73,7 @@ func TestKeyRotationUnderLoadFailsNoCall(t *testing.T) {
 	awaitLoad()
 	stop.Store(true)
 	workers.Wait()
+	// A grant from before the rotations can still be extended and completed.
 	_, err = client.Extend(t.Context(), held.Grant, 0)
 	if err := errors.Join(err, client.Complete(t.Context(), held.Grant, warifu.Completion{}), client.Close()); err != nil {
 		t.Error(err)

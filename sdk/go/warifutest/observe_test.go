@@ -88,9 +88,11 @@ func TestEnforcingClientReplaysObservedResults(t *testing.T) {
 				o.Errorf("%s: Do = %+v, %v; want an error, and Accepted and ErrRejected only for a rejection", id, r, err)
 			}
 		}
+		// "a", "large" and "rejected" are recorded. The other runs of "a" are a duplicate and a mismatch.
 		o.wantStats(c, warifu.ObserveStats{Recorded: 3, Duplicates: 1, Mismatches: 1})
 		o.wantState("failed", warifu.StateAbsent)
 
+		// Each expected result is the outcome, the body and the reason why the body was omitted.
 		enforcing := o.srv.Client()
 		for id, want := range map[string]string{"a": "SUCCEEDED first NONE", "large": "SUCCEEDED  TOO_LARGE", "rejected": "REJECTED  NONE"} {
 			r, _ := enforcing.Do(o.Context(), observedEvent(id, "x"), returnBodyOnce)
@@ -114,6 +116,7 @@ func TestBadInputFailsNoObservedHandler(t *testing.T) {
 		if _, _, err := warifu.DoJSON(o.Context(), c, observedEvent("bad JSON", "x"), func(context.Context, warifu.Grant) (func(), error) { return func() {}, nil }); err != nil {
 			o.Error(err)
 		}
+		// "old" is too old, and the 6 other events are unusable. The last two of those are recorded anyway.
 		o.wantStats(c, warifu.ObserveStats{Recorded: 2, TooOld: 1, Unusable: 6})
 		if n := strings.Count(o.log.String(), "unusable"); n != 1 {
 			o.Errorf("%d warnings about unusable input, want 1 in:\n%s", n, &o.log)
@@ -142,6 +145,7 @@ func TestObservingAddsLittleDelayInAnOutage(t *testing.T) {
 				down.End()
 				time.Sleep(time.Minute)
 				o.wantStats(c, warifu.ObserveStats{Recorded: 600})
+				// Once the server is fast again, Do waits for its report, so "after" is stored when Do returns.
 				o.run(c, observedEvent("prompt", "x"), warifu.Completion{}) // the last report may have needed a retry, and so counted as slow
 				time.Sleep(time.Second)
 				o.srv.Slow(1, 50*time.Millisecond)
@@ -159,10 +163,12 @@ func TestUndeliveredReportsAreDroppedBeyondAMemoryLimit(t *testing.T) {
 		for i := range 130 {
 			o.run(c, observedEvent(fmt.Sprint(i), "x"), warifu.Completion{Body: make([]byte, 512<<10)})
 		}
+		// Each report has some overhead, so only 127 of the 130 fit.
 		o.wantStats(c, warifu.ObserveStats{Waiting: 127, Dropped: 3})
 		if err := c.Close(); err != nil {
 			o.Error(err)
 		}
+		// Close has dropped the 127, and a closed client drops one more: 3 + 127 + 1.
 		o.run(c, observedEvent("closed", "x"), warifu.Completion{})
 		o.wantStats(c, warifu.ObserveStats{Dropped: 131})
 	})
@@ -181,6 +187,7 @@ func TestCloseFlushesObservedReports(t *testing.T) {
 	})
 }
 
+// The journal is a file in which a client keeps its undelivered reports for the next client.
 func TestObservedReportsSurviveInTheJournal(t *testing.T) {
 	srv, journal := warifutest.NewServer(t), warifu.WithJournal(filepath.Join(t.TempDir(), "journal"), 0)
 	o := &observeTest{T: t, srv: srv}
@@ -237,6 +244,7 @@ func TestObservedReportWaitsForAnEnforcingWorkersGrantToEnd(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		o.wantState("released", warifu.StateCompleted)
+		// The released event is recorded. The one that the enforcing worker completed was a duplicate.
 		o.wantStats(c, warifu.ObserveStats{Recorded: 1, Duplicates: 1})
 	})
 }

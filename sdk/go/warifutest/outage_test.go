@@ -10,6 +10,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+// A consumer that fails open runs its handler unprotected, without a grant, during an outage. The
+// client reconciles the run with the server afterwards. A finding would report a conflict.
+//
 // The test never moves the server's clock. The run carries the client's time, which the server
 // must not treat as being in the future.
 func TestUnprotectedRunIsRecordedAfterTheOutage(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 // refreshAfter is the policy refresh interval that the real server sends to clients.
 const refreshAfter = 30 * time.Second
 
-// A client configured to fail closed keeps doing so, even when the new policy fails open.
+// During an outage, failing open runs events without deduplication, and failing closed returns an
+// error. A client configured to fail closed keeps doing so, even when the new policy fails open.
 func TestPolicyChangeReachesClientsWithinTheRefreshInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -52,6 +52,8 @@ func TestDoRunsOnceThenReplaysAndRejectsChangedOrOldEvents(t *testing.T) {
 	}
 }
 
+// By default, another attempt takes over an expired lease. Under Hold, the event is in doubt instead:
+// it gets no new grant, but its first attempt can still complete it.
 func TestLeasesExpireByTheServersClock(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)

@@ -74,6 +74,7 @@ func TestFrameworksKeepCORSHeadersAndRecordTheRoutePattern(t *testing.T) {
 				method, origin, key, body string
 				status                    int
 			}{
+				// A preflight, an empty key, the first request, two replays, and the key reused for another body.
 				{http.MethodOptions, shopOrigin, "", "", http.StatusNoContent},
 				{http.MethodPost, shopOrigin, "", "x", http.StatusBadRequest},
 				{http.MethodPost, shopOrigin, key, "x", http.StatusCreated},

@@ -26,8 +26,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/idemhttp/idemgin"
 )
 
-// These tests cover what the shared script cannot express: each framework's own ways to
-// respond. The first response must equal that of the same app without the middleware.
+// These tests cover each framework's own ways to respond. The first response must equal that of the
+// same app without the middleware. "native" is this SDK's middleware for the framework, and "adapter"
+// is the net/http middleware behind the framework's generic wrapper.
 
 func init() { gin.SetMode(gin.ReleaseMode) }
 
@@ -90,7 +91,8 @@ func post(t *testing.T, url string) (got reply, wasReplayed bool) {
 	return got, wasReplayed
 }
 
-// compareWithBareApp runs an app without and with the middleware. build calls ran in its handler.
+// compareWithBareApp runs an app without and with the middleware, and checks that a retry has the
+// outcome then. build gets a nil middleware for the bare app, and calls ran in its handler.
 func compareWithBareApp(t *testing.T, m *idemhttp.Middleware, then retryOutcome, build func(m *idemhttp.Middleware, ran func()) http.Handler) {
 	t.Helper()
 	want, _ := post(t, serve(t, build(nil, func() {})))
@@ -284,6 +286,7 @@ func TestEndlessGinStreamCompletesAfterItsClientLeaves(t *testing.T) {
 	}
 }
 
+// ginWith returns an app that runs outer, then the middleware unless it is nil, and then the handler.
 func ginWith(m *idemhttp.Middleware, native bool, outer, handler gin.HandlerFunc) http.Handler {
 	app := gin.New()
 	app.Use(gin.RecoveryWithWriter(io.Discard), outer)
@@ -392,7 +395,7 @@ func TestGinAbortsOnlyWhenTheHandlerDidNotRun(t *testing.T) {
 	aborted := make(chan bool, 2)
 	outer := func(c *gin.Context) { c.Next(); aborted <- c.IsAborted() }
 	url := serve(t, ginWith(newMiddleware(t, devclient.New(t)), true, outer, func(*gin.Context) {}))
-	for _, want := range []bool{false, true} {
+	for _, want := range []bool{false, true} { // the first request, and its replay
 		post(t, url)
 		if got := <-aborted; got != want {
 			t.Errorf("aborted: %t, want %t", got, want)

@@ -27,7 +27,7 @@ import (
 
 const authToken = "secret"
 
-// deliverTo returns the status, and the body of a success.
+// deliverTo returns the content type and body of a 200, and only the status of any other response.
 func deliverTo(receiver http.Handler, target, body string, header http.Header) string {
 	r := httptest.NewRequest(http.MethodPost, target, strings.NewReader(body))
 	r.Header = header
@@ -62,6 +62,7 @@ func TestTwilioGetsTwiML(t *testing.T) {
 	mac := hmac.New(sha1.New, []byte(authToken))
 	mac.Write([]byte("https://shop.example/sms?shop=1" + "Body" + "a b" + "MessageSid" + "SM1"))
 	header := http.Header{"X-Twilio-Signature": {base64.StdEncoding.EncodeToString(mac.Sum(nil))}}
+	// The signature covers the last two requests only. The fourth is a duplicate.
 	for _, c := range []struct{ target, body, want string }{
 		{"/sms?shop=1", "MessageSid=SM1&Body=forged", "403"},
 		{"/sms?shop=2", "MessageSid=SM1&Body=a+b", "403"},
@@ -103,6 +104,7 @@ func TestSlackEventsRunOnceAndCommandsEveryTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	const json, form = "application/json", "application/x-www-form-urlencoded"
+	// The number in a reply counts the handler's runs. Only a request with an event_id is deduplicated.
 	for i, c := range []struct{ secret, contentType, body, want string }{
 		{"wrong", form, "command=%2Fhelp", "403"},
 		{authToken, json, `{"type":"url_verification","challenge":"c"}`, "text/plain 1"},

@@ -19,6 +19,8 @@ import (
 
 func keySet(keys ...any) string { return string(must(json.Marshal(map[string]any{"keys": keys}))) }
 
+// The verifier fetches the key set again after keysFreshFor, or for an unknown key, but at most once in
+// fetchIntervalMin. If the fetch fails, cached keys work until they are keysUsableFor old.
 func TestKeySetFollowsRotationAndSurvivesAShortOutage(t *testing.T) {
 	t.Parallel()
 	var body atomic.Pointer[string]

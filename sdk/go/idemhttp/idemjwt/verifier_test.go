@@ -28,6 +28,7 @@ import (
 )
 
 const (
+	// A principal is the caller's identity: "jwt", the issuer and the subject, on separate lines.
 	issuer       = "https://id.example"
 	annPrincipal = "jwt\n" + issuer + "\nann"
 )
@@ -98,14 +99,14 @@ func TestRefreshedTokenIsTheSameCaller(t *testing.T) {
 	for i, step := range []struct {
 		verifier     *Verifier
 		token        string
-		status, runs int
+		status, runs int // runs counts all steps, which use the same key
 	}{
 		{v, hs256(nil), 200, 1},
-		{v, hs256(claims{"exp": 1}), 401, 1},
-		{v, hs256(claims{"jti": "refreshed"}), 200, 1},
-		{v, hs256(claims{"sub": 7}), 200, 2},
-		{v, hs256(claims{"sub": "7"}), 200, 2},
-		{v, hs256(claims{"sub": nil}), 403, 2},
+		{v, hs256(claims{"exp": 1}), 401, 1},           // expired
+		{v, hs256(claims{"jti": "refreshed"}), 200, 1}, // a new token of the same caller gets the replay
+		{v, hs256(claims{"sub": 7}), 200, 2},           // another caller
+		{v, hs256(claims{"sub": "7"}), 200, 2},         // the same caller as 7
+		{v, hs256(claims{"sub": nil}), 403, 2},         // this subject and the next two identify no caller
 		{v, hs256(claims{"sub": 7.5}), 403, 2},
 		{v, hs256(claims{"sub": int64(1 << 53)}), 403, 2},
 		{newVerifier(Config{JWKSURL: down.URL}), sign(jose.ES256, newKey(), nil), 503, 2},
@@ -146,6 +147,7 @@ func TestOnlyTokensWithValidSignatureAndClaimsAreAccepted(t *testing.T) {
 	older := []byte(strings.Repeat("o", 32))
 	v := newVerifier(Config{Secrets: [][]byte{secret, older}, Algorithms: []string{"HS256"}})
 	wantResult(t, "older secret", v, sign(jose.HS256, older, nil), nil)
+	// The leeway for clock differences is 30s.
 	wantResult(t, "within the leeway", v, hs256(claims{"exp": start.Unix() - 29}), nil)
 	wantResult(t, "several audiences", v, hs256(claims{"aud": []string{"mail", "orders"}}), nil)
 	for name, token := range map[string]string{
@@ -193,7 +195,7 @@ func TestExactlyOneTokenIsReadFromTheConfiguredLocation(t *testing.T) {
 	for i, c := range []struct {
 		config Config
 		header http.Header
-		want   string
+		want   string // the principal, or "" for an error
 	}{
 		{Config{Cookie: "token"}, http.Header{"Cookie": {"a=1", "token=" + token}}, "jwt\n\n7"},
 		{Config{Header: "x-token"}, http.Header{"X-Token": {token}}, "jwt\n\n7"},

@@ -23,6 +23,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
+// A request's canonical form is the encoding that is hashed to detect a key reused for other content.
+// The arguments of canonical are the message, the fields to ignore, and whether unknown fields count.
+
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -65,6 +68,7 @@ func TestCanonicalFormIsTheWireFormat(t *testing.T) {
 func TestCanonicalFormIsFixed(t *testing.T) {
 	t.Parallel()
 	fields := must(structpb.NewStruct(map[string]any{"b": true, "a": "x", "c": nil}))
+	// The expected bytes are protobuf, with the map's entries sorted by key. These are "b" and "c".
 	const entries = "0a070a016212022001" + "0a070a016312020800"
 	for range 20 { // each encoding of the map has a random order
 		for want, m := range map[string]proto.Message{

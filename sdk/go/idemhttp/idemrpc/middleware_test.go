@@ -74,6 +74,7 @@ func (r *rpcTest) setIdempotencyLevel(level string) {
 	r.schema = d.Services().Get(0).Methods().Get(0)
 }
 
+// payFunc makes one call. An empty key sends no Idempotency-Key.
 type payFunc func(key string, request *message, options ...connect.ClientOption) (*message, error)
 
 // serve starts a replica, whose schema of the request is R.
@@ -137,8 +138,11 @@ func TestErrorCodeDecidesWhetherTheKeyIsStoredReleasedOrHeld(t *testing.T) {
 		codes  []connect.Code
 		want   string
 	}{
+		// The codes are gRPC's: InvalidArgument, NotFound, AlreadyExists, FailedPrecondition and OutOfRange.
 		{codes: []connect.Code{3, 5, 6, 9, 11}, want: stored},
+		// PermissionDenied, ResourceExhausted, Aborted and Unauthenticated.
 		{codes: []connect.Code{7, 8, 10, 16}, want: released},
+		// Canceled, Unknown, DeadlineExceeded, Unimplemented, Internal, Unavailable and DataLoss.
 		{codes: []connect.Code{1, 2, 4, 12, 13, 14, 15}, want: inFlight},
 		{idemrpc.Config{FinalCodes: []code.Code{code.Code_ABORTED, code.Code_INTERNAL}}, []connect.Code{10, 13}, stored},
 		{idemrpc.Config{RetryCodes: []code.Code{code.Code_NOT_FOUND, code.Code_UNAVAILABLE}}, []connect.Code{5, 14}, released},
@@ -175,6 +179,7 @@ func TestIdempotentMethodsNeedNoKey(t *testing.T) {
 	}
 }
 
+// Failing open runs the handler without deduplication.
 func TestOutageFailsOpenOrClosedByPolicy(t *testing.T) {
 	t.Parallel()
 	for _, failOpen := range []bool{false, true} {
@@ -201,6 +206,8 @@ func TestResponseIsNotSentUnlessItIsStored(t *testing.T) {
 	r.want(summary(pay("k1", &message{}, connect.WithInterceptors(retrying))), "paid", 1)
 }
 
+// Internal leaves the outcome unknown. Under Hold, the call is in doubt once its lease expires, and
+// retries are refused until an operator resolves it.
 func TestCallInDoubtReplaysTheOperatorsResolution(t *testing.T) {
 	t.Parallel()
 	r := newRPCTest(t, warifutest.Policy{Hold: true})
@@ -223,6 +230,7 @@ func TestCallInDoubtReplaysTheOperatorsResolution(t *testing.T) {
 func TestOversizedResponseIsGoneButAnOversizedErrorKeepsItsCode(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("x", 2000)
+	// The limit of 1024 bytes is first the middleware's, and then the consumer's.
 	for limit, policy := range map[int]warifutest.Policy{1024: {}, 0: {ResultBytesMax: 1024}} {
 		r := newRPCTest(t, policy)
 		pay := serve(r, idemrpc.Config{ResponseBytesMax: limit}, func(_ context.Context, request *message) (*message, error) {
@@ -262,6 +270,7 @@ func TestFingerprintIgnoresFieldOrderAndIgnoredFields(t *testing.T) {
 	r := newRPCTest(t, warifutest.Policy{})
 	pay := serve(r, idemrpc.Config{IgnoreFields: []string{"google.rpc.ErrorInfo.metadata"}}, paid[message])
 	r.want(summary(pay("k1", &message{Reason: "tea", Domain: "shop"})), "paid", 1)
+	// Reason is set as an unknown field, which is encoded after the others.
 	reversed := &message{Domain: "shop", Metadata: map[string]string{"sent": "later"}}
 	reversed.ProtoReflect().SetUnknown(protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "tea"))
 	r.want(summary(pay("k1", reversed)), "paid", 1)

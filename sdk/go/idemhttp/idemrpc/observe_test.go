@@ -15,6 +15,7 @@ func TestEnforcingInterceptorReplaysObservedCalls(t *testing.T) {
 	r := newRPCTest(t, warifutest.Policy{})
 	client := r.warifu.Client(warifu.WithObserve(true), warifu.WithLogger(slog.New(slog.DiscardHandler)))
 	pay := serve(r, idemrpc.Config{Backend: client}, paid[message])
+	// The calls are new, a duplicate, new, other content, and without a key. The numbers are the total runs.
 	r.want(summary(pay("k1", &message{Reason: "a"})), "paid", 1)
 	r.want(summary(pay("k1", &message{Reason: "a"})), "paid", 2)
 	r.want(summary(pay("k2", &message{Reason: "a"})), "paid", 3)

@@ -42,8 +42,9 @@ func TestRequeuedRestoresTheOrderAfterAnyInterruptedTakeBacks(t *testing.T) {
 	}
 }
 
-// The second argument of Add is the broker's count of acquisitions, which replaces Count for a
-// redelivery.
+// The second argument of Add is RabbitMQ's count of earlier deliveries. Unlike Count, it includes
+// those that timed out. Both redeliveries therefore count as third ones, and keep their order. A
+// first delivery's value comes from another queue, and is ignored.
 func TestRequeuedPrefersTheAcquiredCountOfARedelivery(t *testing.T) {
 	var got []string
 	requeued := recordPositions(&got)
@@ -56,6 +57,7 @@ func TestRequeuedPrefersTheAcquiredCountOfARedelivery(t *testing.T) {
 	}
 }
 
+// Add normally holds a message until Flush. A crash meanwhile could use up its last delivery.
 func TestRequeuedDoesNotHoldAMessageNearItsLimit(t *testing.T) {
 	var got []string
 	requeued := recordPositions(&got)

@@ -2,7 +2,8 @@ package batch
 
 import "testing"
 
-// Before it sends a batch of at most 500, a sender yields so that more calls can join.
+// Before it sends a batch of at most 500, a sender yields so that more calls can join. It stops after
+// the first yield that leaves the queue full, or no longer than before.
 func TestGatherYieldsWhileTheQueueGrows(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

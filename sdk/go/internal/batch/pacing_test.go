@@ -40,9 +40,9 @@ func newBatcher(t *testing.T, adaptive bool, serve func()) *Batcher[int, reply] 
 func TestStreakOfSlowResponsesAllowsMoreRequestsInFlight(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
-		explicit   bool // the application set the number of senders
-		fast, slow int  // earlier responses, in this order
-		want       int64
+		explicit   bool  // the application set the number of senders
+		fast, slow int   // earlier responses, in this order
+		want       int64 // requests in flight
 	}{
 		"far":            {slow: slowStreakFirst, want: eagerCallsMax},
 		"not known yet":  {slow: slowStreakFirst - 1, want: senders},

@@ -6,6 +6,10 @@ import "testing"
 
 // These are the invariants of Step, the state machine of one message's delivery. The explorer in
 // explorer_test.go checks them after each step of every short input sequence.
+//
+// A delivery ends when the message is acknowledged, or released to the broker. To park or dead-letter
+// it, the worker publishes a copy to a retry queue or a dead-letter queue. Messages with one order key
+// must run in order, so none may be overtaken.
 
 // checkInvariants returns the rule that a step has broken, or "".
 func checkInvariants(p *Policy, before *simulation, in *Input, after *simulation, effects *Effects) string {
@@ -30,14 +34,17 @@ func checkInvariants(p *Policy, before *simulation, in *Input, after *simulation
 	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has already lost its position
 		return "overtaken: parked to wait"
 
+	// At its delivery limit, the broker would drop a released message.
 	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
 		return "a last delivery is released without a try to copy it"
+	// finished means that the handler's completion is not stored yet. A copy can carry it.
 	case effect == Release && after.finished && s.copyable && !before.state.leaving:
 		return "a completion is dropped without a try to copy it"
 	case effect == Run && before.effect.Kind == ReadSchedule && ordered && p.RetryPeriod > 0 && in.Schedule.Next.After(in.Now):
 		return "a restart adds a run"
 	case effect == DeadLetter && in.Kind == Unavailable:
 		return "dead-lettered because of an outage"
+	// An event that has crashed workers twice must run alone. After that, it must wait for a last try.
 	case effect == Run && !s.Ran && s.crashes.level > FirstCrash && (s.crashes.level > SecondCrash || !s.crashes.alone):
 		return "a crashing event runs beside others, or after its limit"
 	case s.Phase == Done && after.paused:

@@ -11,13 +11,19 @@ import (
 	"testing"
 )
 
-// The explorer tries every sequence of inputs up to a length, breadth first, and checks the rules in
-// explorer_checks_test.go after each step. Step is pure, so it does not run under the race detector.
+// Step is the state machine of one message's delivery. Each step returns an effect, such as a claim,
+// and the effect's result is the next input. The explorer tries every sequence of inputs up to a
+// length, breadth first, and checks the rules in explorer_checks_test.go after each step. Step is pure,
+// so it does not run under the race detector.
+//
+// An input is written as its kind, followed by the fields to set: "granted attempt=2 lapsed".
 
-// scenario has a prefix of inputs, so that short sequences also reach the late phases.
+// scenario has the fields of the retry policy and of the message. Its prefix of inputs lets short
+// sequences also reach the late phases.
 type scenario struct{ policy, message, prefix string }
 
 func scenarios() (all []scenario) {
+	// ready leads up to the first claim. isolated continues with an expired lease, which suggests a crash.
 	const ready = "arrived, identified copyable, elapsed, "
 	const isolated = ready + "granted attempt=5 lapsed, absent, absent, undecided"
 	for _, policy := range []string{"", "retry-period=0s max-attempts=1", "retry-period=100s retry-delay=20s max-attempts=2 sequential"} {
@@ -89,7 +95,7 @@ var (
 	}
 )
 
-// possible excludes the inputs that a runner cannot give in this situation.
+// possible excludes the inputs that the consumer loop cannot give in this situation.
 func (w *simulation) possible(in *Input) bool {
 	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
 	interrupted := revoked || stopping
@@ -174,6 +180,8 @@ func explore(s scenario, step stepFunc, length int, visit func(transition, *hist
 	return nil
 }
 
+// A trace is a recorded sequence in the vectors that all SDKs share. Every transition that the explorer
+// reaches must occur in one. With -rewrite, the test writes the missing traces.
 func TestEveryShortSequenceKeepsTheRulesAndHasATrace(t *testing.T) {
 	const generated = vectorsDir + "/delivery-transitions.txt"
 	traced := map[transition]bool{}

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A parked copy carries its retry schedule in a header. An invalid one decodes as no schedule.
+// A message that waits for a retry is copied to a retry queue, with its schedule in a header. An
+// invalid header decodes as no schedule.
 func TestScheduleHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {

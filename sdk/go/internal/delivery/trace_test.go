@@ -9,8 +9,11 @@ import (
 	"time"
 )
 
-// This file reads and writes the lines of a trace. sdk/vectors/consumer/README.md defines them.
+// Step is the state machine of one message's delivery. A trace is a text file of its inputs, each
+// followed by "->" and the expected phase and effects. This file reads and writes those lines, which
+// sdk/vectors/consumer/README.md defines.
 
+// Each list has the names that a trace uses for the values of an enum, in their order.
 var (
 	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming admitting running declining
 		checking-outage recording-failure saving-schedule scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping-worker done`)
@@ -52,6 +55,7 @@ func setFields(target any, words []string) {
 	}
 }
 
+// parseValue parses text as a value of like's type. A time is written as an offset from epoch.
 func parseValue(like any, text string) any {
 	switch like.(type) {
 	case bool:
@@ -103,7 +107,7 @@ type simulation struct {
 
 type stepFunc func(*Policy, *State, *Input) (State, Effects)
 
-// apply completes the input as a runner would, and steps.
+// apply adds the time and the worker's situation to the input, as the consumer loop would, and steps.
 func (w *simulation) apply(step stepFunc, p *Policy, in *Input) Effects {
 	waited := in.Kind == Elapsed && (w.effect.Kind == Wait || w.effect.Kind == WaitInDrain)
 	switch {
@@ -144,6 +148,7 @@ func describe(s *State, effects *Effects) string {
 	return phaseNames[s.Phase] + ": " + strings.Join(append(parts, describeEffect(s, &effects.Next)), ", ")
 }
 
+// describeEffect formats an effect. Park and the kinds after it publish a copy, which is described too.
 func describeEffect(s *State, e *Effect) string {
 	text := effectNames[e.Kind] + wordIf(recordNames[e.Record], e.Record != 0) + wordIf(fmt.Sprint(e.Number), e.Number != 0)
 	text += wordIf(durationText(e.Delay), e.Delay != 0) + wordIf("lapsed", e.Lapsed) + wordIf("counted", e.Counted) + wordIf("watched", e.Watched)

@@ -9,6 +9,8 @@ import (
 	"testing"
 )
 
+// Step is the state machine of one message's delivery. A trace is a recorded sequence of its steps.
+
 var rewrite = flag.Bool("rewrite", false, "replace the expected effects in sdk/vectors/consumer")
 
 const vectorsDir = "../../../vectors/consumer"
@@ -49,7 +51,7 @@ func runTraces(lines []string, visit func(transition)) (results []string) {
 			setFields(&policy, words[1:])
 		case words[0] == "message:":
 			setFields(&w.state.Message, words[1:])
-		case words[0] == "ready":
+		case words[0] == "ready": // short for the three inputs that lead up to the first claim
 			apply("arrived")
 			apply("identified " + wordIf("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
 			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply("elapsed"))
@@ -94,6 +96,7 @@ func TestStepGivesTheEffectsInTheSharedTraces(t *testing.T) {
 	}
 }
 
+// The state diagram of the consumer loop in ARCHITECTURE.md must agree with the traces.
 func TestDiagramHasEveryPhaseAndOnlyRealTransitions(t *testing.T) {
 	name := func(p Phase) string { return strings.ReplaceAll(phaseNames[p], "-", "") }
 	traced := map[string]bool{"[*] --> new": true, "done --> [*]": true}

@@ -11,7 +11,10 @@ import (
 
 // The test is not parallel, because it would measure the memory of other tests.
 func TestCountedBytesMatchHeapGrowth(t *testing.T) {
-	for name, row := range map[string]struct{ digests, body, n int }{
+	for name, row := range map[string]struct {
+		digests, body int // each entry's number of digests, and the size of its value
+		n             int // the number of entries
+	}{
 		"bare":                 {0, 0, 8_000},
 		"a digest":             {1, 0, 8_000},
 		"digests":              {8, 0, 2_000},

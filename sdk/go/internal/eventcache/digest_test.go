@@ -10,6 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// A digest is a hash of an event's content. Its scheme names the way in which it was computed.
+
 // putArgsAliasing returns arguments for Put whose key and digests share the memory of text.
 func putArgsAliasing(text []byte) (Key, []Digest, string, int, time.Duration) {
 	s := unsafe.String(&text[0], len(text)) // as a decoder that does not copy

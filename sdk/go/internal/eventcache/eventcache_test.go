@@ -36,6 +36,7 @@ func digestsOf(pairs ...string) (out []Digest) {
 	return out
 }
 
+// wantGet checks the value and the result of Get. Mismatch means that the key is cached with other digests.
 func wantGet(t *testing.T, m *Cache[string], k Key, digests []Digest, want string, f Found) {
 	t.Helper()
 	if v, got := m.Get(k, digests, false); v != want || got != f {
@@ -59,6 +60,7 @@ func TestFirstValueStaysUntilItsTTLExpires(t *testing.T) {
 		m := newCache(t, 1<<20)
 		k, seven, eight := key(7), digestsOf("sha256", "7"), digestsOf("sha256", "8")
 		wantGet(t, m, k, seven, "", Miss)
+		// Put's last two arguments are the value's size and its TTL. A TTL of 0 caches nothing.
 		m.Put(k, seven, "never", 0, 0)
 		wantGet(t, m, k, seven, "", Miss)
 		m.Put(k, seven, "first", 5, time.Hour)
@@ -123,12 +125,14 @@ func TestFullCacheEvictsTheOldestEntries(t *testing.T) {
 			m.Get(key(0), nil, false)
 		}
 	}
+	// The cache has space for 10 entries, so only keys 20 to 29 remain.
 	for i := range 30 {
 		wantGet(t, m, key(i), nil, map[bool]string{true: "v"}[i >= 20], map[bool]Found{true: Match}[i >= 20])
 	}
 	m.Put(key(98), nil, "too large", int(10*each), time.Hour)
 	wantGet(t, m, key(98), nil, "", Miss)
 	wantGet(t, m, key(20), nil, "v", Match)
+	// This entry costs 7 + 1 times as much as a small one, so it evicts keys 20 to 27.
 	m.Put(key(99), nil, "large", int(7*each), time.Hour)
 	wantGet(t, m, key(99), nil, "large", Match)
 	wantGet(t, m, key(27), nil, "", Miss)

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// The identity header carries a message's event ID, digests and time to its parked copies.
+// A worker parks a message by publishing a copy to a retry queue. The identity header carries the
+// original's event ID, digests and time to that copy.
 func TestIdentityHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../../vectors/identity.json")

@@ -14,6 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// A Table tracks which attempt of this process holds each event. A zero expiry time means no expiry.
+
 func newTable(t testing.TB) *Table {
 	t.Helper()
 	h, err := New(time.Now)

@@ -13,11 +13,12 @@ type worker struct {
 	policy Policy
 	state  State
 	now    time.Time
-	tick   int64
-	trails map[string]Trail
-	starts map[string]int64
+	tick   int64            // orders the starts and ends of runs
+	trails map[string]Trail // each message's history of failures
+	starts map[string]int64 // the tick at which each current run started
 }
 
+// set applies one field of a trace line, such as "now=5s".
 func (w *worker) set(t *testing.T, word string, in *Input, trail *Trail) {
 	t.Helper()
 	name, value, _ := strings.Cut(word, "=")
@@ -42,6 +43,8 @@ func (w *worker) set(t *testing.T, word string, in *Input, trail *Trail) {
 	}
 }
 
+// run starts or ends a handler's run, and returns the verdict in the trace's words. Messages with the
+// same first letter are duplicates of one event.
 func (w *worker) run(t *testing.T, message, end string, fields []string) string {
 	t.Helper()
 	w.tick++

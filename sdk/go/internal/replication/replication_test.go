@@ -9,6 +9,7 @@ func TestRequiredStandbyCountFollowsThePostgresSettings(t *testing.T) {
 		want         int
 	}{
 		{"", "on", 0}, {"*", "off", 0}, {"*", "local", 0},
+		// A list without a count needs one standby. "2, 3" and the quoted "2 (a)" are standby names.
 		{"*", "on", 1}, {"a, b", "remote_write", 1}, {"2, 3", "on", 1}, {`"2 (a)"`, "on", 1},
 		{"2 (a, b)", "on", 2}, {"FIRST 2(a, b, c)", "remote_apply", 2}, {" any 3 (*)", "on", 3},
 	} {

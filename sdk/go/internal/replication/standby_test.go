@@ -24,6 +24,9 @@ import (
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
+// The inbox records an event in the transaction of its effect. The outbox's relay publishes the
+// events that a transaction has written. Neither may rely on a commit that a failover could lose.
+
 // primary is a PostgreSQL server that requires one synchronous standby.
 type primary struct {
 	url   string
@@ -38,6 +41,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// newPrimary starts a primary without its standby. roles lists further roles for the app, after a comma.
 func newPrimary(t *testing.T, roles string) *primary {
 	t.Helper()
 	server := testdb.Private(t, pgtest.Config{Settings: map[string]string{
@@ -83,8 +87,8 @@ func (p *primary) startStandby(t *testing.T) *subprocess.Process {
 
 const cancelWaits = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
-// A canceled wait makes COMMIT succeed although the standby has not confirmed it.
-// cancelWaitsDuring cancels every replication wait while do runs.
+// cancelWaitsDuring cancels every replication wait while do runs. A canceled wait makes COMMIT
+// succeed although the standby has not confirmed it.
 func (p *primary) cancelWaitsDuring(t *testing.T, do func()) {
 	t.Helper()
 	var stop atomic.Bool

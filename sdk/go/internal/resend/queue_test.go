@@ -13,6 +13,9 @@ const ms = time.Millisecond
 
 var errRefused = errors.New("refused")
 
+// A Queue resends its items in background rounds, and each round's Result sets the pause before the
+// next. Add takes a key, an item and a size. Reserve sets space aside for an item that may follow.
+
 // scriptedQueue is a queue of size 10 whose send rounds return the scripted results, and then remove
 // every item.
 type scriptedQueue struct {
@@ -87,6 +90,7 @@ func TestFindAndNextKeepTheOrder(t *testing.T) {
 			f.Add(key, i, 1)
 		}
 		odd := func(i int) bool { return i%2 == 1 }
+		// Next(n, due) returns up to n due items, and moves them to the back.
 		got := [][]int{f.Next(1, nil), f.Next(9, odd), f.Next(9, nil), f.Find("a"), f.Find("c")}
 		if want := [][]int{{0}, {1, 3}, {2, 0, 1, 3}, {0, 2}, nil}; !slices.EqualFunc(got, want, slices.Equal) {
 			t.Errorf("got %v, want %v", got, want)
@@ -103,13 +107,13 @@ func TestPauseBetweenRoundsDoublesWithinItsBounds(t *testing.T) {
 		script []Result
 		want   []time.Duration // the times of the rounds
 	}{
-		"none":               {script: []Result{{}}, want: []time.Duration{0, 0}},
-		"doubles up to Max":  {script: []Result{grow, grow, grow}, want: []time.Duration{0, 100 * ms, 300 * ms, 600 * ms}},
-		"the first counts":   {first: doubling, script: []Result{grow}, want: []time.Duration{100 * ms, 300 * ms}},
-		"reset":              {script: []Result{grow, {Pause: doubling, ResetBackoff: true}}, want: []time.Duration{0, 100 * ms, 200 * ms}},
-		"AtLeast adds none":  {script: []Result{{Pause: Pause{AtLeast: ms}}, grow}, want: []time.Duration{0, ms, 101 * ms}},
-		"AtLeast beats Max":  {script: []Result{{Pause: Pause{Min: ms, Max: ms, AtLeast: 9 * ms}}}, want: []time.Duration{0, 9 * ms}},
-		"EndDrain is unused": {script: []Result{{Pause: Fixed(ms), EndDrain: true}}, want: []time.Duration{0, ms}},
+		"none":                              {script: []Result{{}}, want: []time.Duration{0, 0}},
+		"doubles up to Max":                 {script: []Result{grow, grow, grow}, want: []time.Duration{0, 100 * ms, 300 * ms, 600 * ms}},
+		"FirstPause counts as a backoff":    {first: doubling, script: []Result{grow}, want: []time.Duration{100 * ms, 300 * ms}},
+		"reset":                             {script: []Result{grow, {Pause: doubling, ResetBackoff: true}}, want: []time.Duration{0, 100 * ms, 200 * ms}},
+		"AtLeast is no backoff":             {script: []Result{{Pause: Pause{AtLeast: ms}}, grow}, want: []time.Duration{0, ms, 101 * ms}},
+		"AtLeast beats Max":                 {script: []Result{{Pause: Pause{Min: ms, Max: ms, AtLeast: 9 * ms}}}, want: []time.Duration{0, 9 * ms}},
+		"EndDrain is ignored outside Drain": {script: []Result{{Pause: Fixed(ms), EndDrain: true}}, want: []time.Duration{0, ms}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -145,9 +149,10 @@ func TestOnlyTheChosenSignalEndsAPause(t *testing.T) {
 	for name, row := range map[string]struct {
 		pause        Pause
 		signal       func(*scriptedQueue)
-		at, want     time.Duration
+		at, want     time.Duration // the times of the signal and of the second round; a full pause is 1s
 		wantBackoffs int
 	}{
+		// Recovered reports a response from the server. A pause ignores it for recoveryDelay.
 		"recovery":          {Pause{UntilRecovery: true}, recovered, 200 * ms, 200 * ms, 1},
 		"early recovery":    {Pause{UntilRecovery: true}, recovered, recoveryDelay - 1, time.Second, 1},
 		"unwanted recovery": {Pause{}, recovered, 200 * ms, time.Second, 1},

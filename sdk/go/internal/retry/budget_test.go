@@ -33,22 +33,22 @@ func TestBudgetLimitsRetriesByItemNotByRequest(t *testing.T) {
 	const plain = "unavailable"
 	for _, tt := range []struct {
 		name      string
-		succeeded int           // at the beginning
-		idle      time.Duration // after that
+		succeeded int           // the successful calls at the start
+		idle      time.Duration // the time from those to the failures
 		failed    []*transport.Failure
-		want      int // of them are sent again
+		want      int // the failed calls that are retried
 	}{
 		{"one request of many claims", 0, 0, failures(500, transport.OpClaim, plain), 10},
 		{"time-outs cost more", 0, 0, failures(500, transport.OpClaim, codeTimeout), 5},
 		{"completions have a reserve", 0, 0, failures(500, transport.OpComplete, plain), 15},
-		{"completions that timed out", 0, 0, failures(500, transport.OpComplete, codeTimeout), 7},
-		{"claims leave completions theirs", 0, 0, append(failures(500, transport.OpClaim, plain), failures(500, transport.OpComplete, plain)...), 15},
-		{"releases have none", 0, 0, failures(500, "release", plain), 10},
-		{"extensions have none", 0, 0, failures(500, "extend", plain), 10},
+		{"completions that timed out", 0, 0, failures(500, transport.OpComplete, codeTimeout), 7}, // 10/2 + 5/2, rounded down
+		{"claims cannot spend the reserve", 0, 0, append(failures(500, transport.OpClaim, plain), failures(500, transport.OpComplete, plain)...), 15},
+		{"releases have no reserve", 0, 0, failures(500, "release", plain), 10},
+		{"extensions have no reserve", 0, 0, failures(500, "extend", plain), 10},
 		{"errors that are not retryable cost nothing", 0, 0, append([]*transport.Failure{{Op: transport.OpClaim}, {Op: transport.OpClaim}}, failures(10, transport.OpClaim, plain)...), 10},
-		{"successes earn a tenth", 1000, 0, failures(500, transport.OpClaim, plain), 110},
-		{"and half of that for completions", 1000, 0, failures(500, transport.OpComplete, plain), 110 + 55},
-		{"earnings fade", 1000, budgetDecay, failures(500, transport.OpClaim, plain), 10 + 36}, // 100/e
+		{"each success earns a tenth of a token", 1000, 0, failures(500, transport.OpClaim, plain), 110},
+		{"the reserve earns half as much", 1000, 0, failures(500, transport.OpComplete, plain), 110 + 55},
+		{"earnings fade", 1000, budgetDecay, failures(500, transport.OpClaim, plain), 10 + 36}, // the 100 earned tokens decay to 100/e
 		{"earnings fade to the base amount", 1000, time.Hour, failures(500, transport.OpClaim, plain), 10},
 		{"a clock that steps back changes nothing", 1000, -time.Hour, failures(500, transport.OpClaim, plain), 110},
 	} {
@@ -80,11 +80,11 @@ func TestSuccessesRefillTheBudgetAndTimeRefillsTheReserve(t *testing.T) {
 	if got := record(transport.OpComplete, 20, 0); got != budgetTokens*reserveFraction {
 		t.Errorf("an hour refilled %d completions of the reserve, want all of it", got)
 	}
-	if got := record(transport.OpClaim, 2, 11); got != 1 { // 11, because tenths do not add up to 1
+	if got := record(transport.OpClaim, 2, 11); got != 1 { // ten tenths add up to slightly less than 1
 		t.Errorf("11 successes earned %d resends, want 1", got)
 	}
 	record(transport.OpComplete, 20, 0)
-	now = now.Add(11 * time.Second)
+	now = now.Add(11 * time.Second) // the reserve gains a tenth of a token per second
 	if got := record(transport.OpComplete, 20, 0); got != 1 {
 		t.Errorf("11 s brought back %d completions, want 1", got)
 	}
@@ -96,6 +96,7 @@ func TestOneWaveOfTimeoutsIsRetriedForFree(t *testing.T) {
 	t.Parallel()
 	b, start := newBudgetState(), time.Unix(1e9, 0)
 	b.waveLength = 5 * time.Second
+	// Each step times out 40 calls. At 500 ms, the 10 tokens pay for 5 retries, and are then used up.
 	for _, step := range []struct{ ms, succeeded, retried int }{{0, 0, 40}, {499, 0, 40}, {500, 0, 5}, {4999, 1, 40}, {5000, 0, 0}, {19_999, 0, 0}, {20_000, 0, 40}} {
 		calls, retried := make([]*transport.Failure, 40), 0
 		for i := range calls {
@@ -134,6 +135,7 @@ func TestQuietClientCanRetryAgainLongAfterAnOutage(t *testing.T) {
 	now = now.Add(time.Hour)
 	b.record(now, 1, nil)
 	got = append(got, retried(20, refused), retried(20, connectionLost))
+	// The 10 tokens return only after a success. Claims on a lost connection are retried for free.
 	if want := []int{10, 0, 10, 20}; !slices.Equal(got, want) {
 		t.Errorf("retries: %v, want %v", got, want)
 	}

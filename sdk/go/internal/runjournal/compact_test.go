@@ -16,6 +16,10 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The journal logs each run of a handler that the server has not seen. Ran ends a run with its
+// completion, Unknown without an outcome, and Void as having had no effect. An ended run that was
+// not voided is pending until it is reconciled with the server, and Settled then removes it.
+
 // Compaction moves open and unreconciled runs to the end of the log, so that they do not keep
 // later files from being deleted. The moved runs must survive a crash.
 func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
@@ -24,6 +28,7 @@ func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	fsys := disktest.New()
 	j := openOn(t, fsys)
+	// Runs 0 and 3 stay open, and runs 1 and 2 stay pending, while later runs come and go.
 	long := begin(t, j, 0)
 	must(t, begin(t, j, 1).Ran(completion(1, 20_000)))
 	must(t, begin(t, j, 2).Unknown())
@@ -33,7 +38,7 @@ func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
 		runs = 5000
 	}
 	for n := 10; n < runs; n++ {
-		before := j.mu.list[0].at
+		before := j.mu.list[0].at // the log position of the oldest run
 		must(t, begin(t, j, n).Ran(completion(n, 1000)))
 		entries, mark, err := j.Pending(Mark{}, 10)
 		must(t, err)
@@ -44,7 +49,7 @@ func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
 		if j.log.Stats().Bytes > compactThreshold(BytesMin)+4096 {
 			t.Fatalf("the log has %d bytes, want at most the compaction threshold plus 4096", j.log.Stats().Bytes)
 		}
-		if n%100 == 0 {
+		if n%100 == 0 { // after a crash, an open run has an unknown outcome
 			again := openOn(t, fsys.Crash(rng))
 			wantPending(t, again, unknownOutcomeEntry(0), completedEntry(1, 20_000), unknownOutcomeEntry(2), unknownOutcomeEntry(3))
 			must(t, again.Close())
@@ -53,6 +58,7 @@ func TestCompactionBoundsTheLogAndKeepsOldRuns(t *testing.T) {
 	if moved < 2 {
 		t.Errorf("compaction moved the oldest run %d times, want at least 2", moved)
 	}
+	// The handles of the moved runs still work.
 	must(t, long.Ran(completion(0, 100)))
 	must(t, void.Void())
 	must(t, j.Close())

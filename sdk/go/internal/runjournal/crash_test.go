@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The journal logs each run of a handler. Ran ends a run with its completion, Void removes it, and
+// Settled removes it once it is reconciled. After a crash, any other run has an unknown outcome.
+
 // step holds the disk images from before, during and after one journal call, and the entries
 // that must be pending before and after it.
 type step struct {
@@ -55,7 +58,7 @@ func recordSteps(t *testing.T) (steps []step) {
 	must(t, j.log.End())
 	do("begin 4, in the next file", []Entry{unknownOutcomeEntry(0), unknownOutcomeEntry(4)}, func() { b = begin(t, j, 4) })
 	do("ran 4", []Entry{unknownOutcomeEntry(0), completedEntry(4, 40)}, func() { must(t, b.Ran(completion(4, 40))) })
-	do("move", []Entry{unknownOutcomeEntry(0), completedEntry(4, 40)}, func() {
+	do("compact", []Entry{unknownOutcomeEntry(0), completedEntry(4, 40)}, func() {
 		j.compactBatch(j.mu.last)
 		must(t, j.trim())
 	})
@@ -74,7 +77,8 @@ func recordSteps(t *testing.T) (steps []step) {
 }
 
 // forEachCrashImage visits the files that a crash during the step could leave: the data written
-// between two images is cut at every stride-th byte, and no file is removed yet.
+// between two images is cut at every stride-th byte, and no file is removed yet. A cut of -1 is a
+// whole image.
 func (s *step) forEachCrashImage(from, stride int, visit func(cut int, files map[string][]byte)) {
 	for i, after := range s.images[1:] {
 		before := s.images[i]
@@ -98,6 +102,7 @@ func TestCrashAtAnyByteLeavesTheStateBeforeOrAfterTheCall(t *testing.T) {
 	}
 	t.Logf("from byte %d, every %d", from, stride)
 	for _, s := range recordSteps(t) {
+		// check reopens the files. The pending entries must equal s.before or also.
 		check := func(cut int, files map[string][]byte, also []Entry) {
 			t.Helper()
 			fsys := disktest.FromImage(files)
@@ -115,7 +120,7 @@ func TestCrashAtAnyByteLeavesTheStateBeforeOrAfterTheCall(t *testing.T) {
 		}
 		check(-1, s.images[0], s.before)
 		s.forEachCrashImage(from, stride, func(cut int, files map[string][]byte) { check(cut, files, s.after) })
-		s.before = s.after
+		s.before = s.after // once the call has returned, only its result is allowed
 		check(-1, s.images[len(s.images)-1], s.after)
 	}
 }

@@ -42,7 +42,7 @@ func TestAcknowledgedWritesSurviveSIGKILL(t *testing.T) {
 	out, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	var begun, done int
+	var begun, done int // the last runs that the child reported as begun and as completed
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		what, n, _ := strings.Cut(lines.Text(), " ")
@@ -68,6 +68,7 @@ func TestAcknowledgedWritesSurviveSIGKILL(t *testing.T) {
 		t.Fatalf("%d runs are pending, want at least the %d that were begun", len(got), begun+1)
 	}
 	for n := range begun + 1 {
+		// A run after done may or may not have its completion, because the child did not report one.
 		if got[n].EventID != sampleRun(n).EventID || (n%3 == 0 && n <= done) != got[n].Ran && n <= done {
 			t.Errorf("run %d = %+v, want its event ID, and Ran only for every third run", n, got[n])
 		}

@@ -17,13 +17,16 @@ import (
 	"github.com/warifu/warifu/internal/filelog/disktest"
 )
 
+// The journal logs each run of a handler. Ran ends a run with its completion, Unknown without an
+// outcome, and Void as having had no effect. Settled removes the runs that have been reconciled.
+
 // modelRun is the model's view of one run.
 type modelRun struct {
 	n      int
 	handle *Handle // nil after the run has ended or the journal was reopened
 	entry  Entry
 	// What a reopened journal may contain. durable: the run must be there. ran: its completion
-	// durable be there. mayRan: its completion may be there. settled: the run must be gone.
+	// must be there. mayRan: its completion may be there. settled: the run must be gone.
 	durable, ran, mayRan, settled bool
 }
 
@@ -34,7 +37,7 @@ type model struct {
 	j      *Journal
 	runs   []*modelRun
 	next   int
-	faulty bool
+	faulty bool // a disk fault is injected, so calls may fail
 }
 
 // The operations include disk faults, crashes and restarts. The journal must never lose an
@@ -46,6 +49,7 @@ func TestRandomOperationsMatchAModel(t *testing.T) {
 			t.Parallel()
 			rapid.Check(t, func(t *rapid.T) {
 				m := &model{rng: rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))}
+				// rapid calls "" after every action. Listing begin twice makes it twice as likely.
 				actions := map[string]func(*rapid.T){
 					"": m.check, "begin": m.begin, "begin 2": m.begin, "ran": m.ran, "void": m.void, "unknown": m.unknown, "settle": m.settle,
 				}
@@ -151,6 +155,7 @@ func (m *model) compact(*rapid.T) {
 	_ = m.j.trim()
 }
 
+// fault fails one of the next few disk operations, or all of them from that one on.
 func (m *model) fault(t *rapid.T) {
 	after := rapid.IntRange(0, 8).Draw(t, "after")
 	lasting := rapid.Bool().Draw(t, "lasting")

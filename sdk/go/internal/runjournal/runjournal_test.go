@@ -20,6 +20,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The journal logs each run of a handler that the server has not seen. Ran ends a run with its
+// completion, Unknown without an outcome, and Void as having had no effect. Settled removes the runs
+// that have been reconciled with the server. completion(n, size) is run n's, with a body of size bytes.
+
 var background = context.Background()
 
 // Pending entries are in the order in which the runs began. Open and voided runs are not pending.
@@ -255,6 +259,7 @@ func TestRunsAreValidatedAgainstTheServersLimits(t *testing.T) {
 			t.Errorf("Open(%+v) succeeded, want an error", cfg)
 		}
 	}
+	// A valid run without a time gets the clock's.
 	r := sampleRun(1)
 	r.At = time.Time{}
 	o, err := j.Begin(t.Context(), r)
@@ -372,6 +377,7 @@ func TestRecordEncodingIsStable(t *testing.T) {
 	if size := filelog.Size(len(appendBegun(nil, 300, &r))) + endSize(300, &c); it.size != size {
 		t.Errorf("item size = %d bytes, want %d", it.size, size)
 	}
+	// No truncated prefix of the records is accepted.
 	for n := range b {
 		var cut items
 		if err := cut.replay(b[:n], 3, 1); !errors.Is(err, ErrDamaged) {

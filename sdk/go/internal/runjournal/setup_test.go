@@ -78,6 +78,7 @@ func completion(n, bytes int) Completion {
 	}
 }
 
+// begin starts run n, the journal's record of one execution of a handler.
 func begin(t fatalT, j *Journal, n int) *Handle {
 	t.Helper()
 	o, err := j.Begin(background, sampleRun(n))
@@ -94,6 +95,7 @@ func must(t fatalT, err error) {
 	}
 }
 
+// allPending returns the runs that have ended but are not reconciled, and the mark that removes them.
 func allPending(t fatalT, j *Journal) ([]Entry, Mark) {
 	t.Helper()
 	entries, m, err := j.Pending(Mark{}, 1<<20)

@@ -22,18 +22,19 @@ func respondWithStatus(code int) http.HandlerFunc {
 // The client stays busy, so it keeps trying to upgrade to a WebSocket stream. wantSeconds are the
 // times of its upgrade requests.
 func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
+	// The pause after a refusal starts at 30s and grows fourfold, up to an hour.
 	refused := []int{0, 30, 150, 630, 2550, 6150}
 	for name, tc := range map[string]struct {
 		handlers    []http.HandlerFunc // the last one repeats
-		seconds     int
+		seconds     int                // the length of the test
 		wantSeconds []int
 		wantLogs    int
 	}{
 		"bad gateway":         {[]http.HandlerFunc{respondWithStatus(http.StatusBadGateway)}, 7000, refused, 1},
 		"bad request":         {[]http.HandlerFunc{respondWithStatus(http.StatusBadRequest)}, 7000, refused, 1},
 		"redirect":            {[]http.HandlerFunc{respondWithStatus(http.StatusFound)}, 100, refused[:2], 1},
-		"frames do not pass":  {[]http.HandlerFunc{acceptAndSend()}, 100, []int{0, 35}, 1},
-		"the server declines": {[]http.HandlerFunc{acceptAndSend(stream.GoAway)}, 12, []int{0, 5, 10}, 0},
+		"frames do not pass":  {[]http.HandlerFunc{acceptAndSend()}, 100, []int{0, 35}, 1},                // a dial timeout of 5s, and then 30s
+		"the server declines": {[]http.HandlerFunc{acceptAndSend(stream.GoAway)}, 12, []int{0, 5, 10}, 0}, // a decline pauses for 5s, and resets the backoff
 		"a server is reached in between": {
 			[]http.HandlerFunc{respondWithStatus(http.StatusBadGateway), acceptAndSend(stream.GoAway), respondWithStatus(http.StatusBadGateway)}, 100, []int{0, 30, 35, 65}, 2,
 		},
@@ -49,7 +50,7 @@ func TestFailedUpgradesBackOffAndAreLoggedOnce(t *testing.T) {
 				})
 				for range tc.seconds {
 					for range busyCalls {
-						transport.offered(0)
+						transport.offered(0) // an HTTP response has offered a stream
 					}
 					time.Sleep(time.Second)
 					synctest.Wait()

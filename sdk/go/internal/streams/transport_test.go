@@ -18,6 +18,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 )
 
+// A client moves from HTTP calls to a pool of WebSocket streams once it is busy: after busyCalls (32)
+// calls within busyWindow. offered(d) counts an HTTP call of duration d whose response offered a
+// stream. take gets an idle stream from the pool, and put returns one.
+
 // A busy client makes few HTTP calls once it has a stream. They must still grow the pool.
 func TestCallsOnStreamsCountAsBusy(t *testing.T) {
 	for pause, want := range map[time.Duration]bool{0: true, 2 * busyWindow: false} {
@@ -40,7 +44,8 @@ func TestCallsOnStreamsCountAsBusy(t *testing.T) {
 	}
 }
 
-// The transport opens a WebSocket stream after enough HTTP calls have offered one.
+// A call counts once more for each 20 ms that it took, and at most 4 times. So 32, 32/2 or 32/4 calls
+// open a stream.
 func TestSlowCallsOpenAStreamSooner(t *testing.T) {
 	for took, want := range map[time.Duration]int{0: 32, 19 * time.Millisecond: 32, 20 * time.Millisecond: 16, time.Minute: 8} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,6 +172,8 @@ func newTransportUpgradingAfter(t *testing.T, delay time.Duration) *Transport {
 	})
 }
 
+// replace dials a successor for a stream that the server has closed. A call waits for it for at most
+// replaceTimeout, or half of the call's own timeout.
 func TestCallWaitsBrieflyForAReplacementStream(t *testing.T) {
 	for name, tc := range map[string]struct {
 		upgrade, timeout, wantWait time.Duration
@@ -197,6 +204,7 @@ func TestCallWaitsBrieflyForAReplacementStream(t *testing.T) {
 	}
 }
 
+// A hedge repeats a slow request. It asks for a new connection, to reach another server.
 func TestHedgeDoesNotUseAnOpenStream(t *testing.T) {
 	fallback := slowHTTP{}
 	transport := New(Config{URL: "http://127.0.0.1", Fallback: fallback, HTTP: &http.Transport{}})

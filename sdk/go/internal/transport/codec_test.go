@@ -79,7 +79,7 @@ func TestCodecRejectsInvalidUTF8InEveryStringField(t *testing.T) {
 		if err := newCodec().UnmarshalRead(t.Context(), bytes.NewBuffer(data), got); err != nil || !proto.Equal(got, m) {
 			t.Errorf("%s: decoded %v, %v; want the original message", name, got, err)
 		}
-		texts := bytes.Count(data, []byte("%")) / 2
+		texts := bytes.Count(data, []byte("%")) / 2 // each placeholder has two percent signs
 		if want := textFields(m.ProtoReflect().Descriptor()); texts != want {
 			t.Errorf("%s: fullReplies fills %d string fields, want all %d", name, texts, want)
 		}
@@ -120,7 +120,8 @@ func TestDecodedReplyDoesNotAliasTheInputBuffer(t *testing.T) {
 func TestUnusualInputDecodesAsWithProtoUnmarshal(t *testing.T) {
 	t.Parallel()
 	for name, data := range map[string]string{
-		"nothing": "", "unknown field": "\x7a\x01x", "unknown number": "\x78\x01", "another type": "\x10\x01", "cut": "\x12\x05x", "rubbish": "\xff\xff\xff",
+		"empty": "", "unknown bytes field": "\x7a\x01x", "unknown varint field": "\x78\x01",
+		"wrong wire type": "\x10\x01", "truncated": "\x12\x05x", "garbage": "\xff\xff\xff",
 	} {
 		got, want := &warifuv1.ClaimResponse{Consumer: "before"}, &warifuv1.ClaimResponse{}
 		err, wantErr := newCodec().UnmarshalRead(t.Context(), bytes.NewBufferString(data), got), proto.Unmarshal([]byte(data), want)

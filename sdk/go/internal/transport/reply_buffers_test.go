@@ -115,10 +115,10 @@ func TestClaimReplyThatDoesNotFitTheBuffersDecodesNormally(t *testing.T) {
 	foreign.Results[0].GetClaim().EventId = "\xff"
 	for name, c := range map[string]struct {
 		data    []byte
-		buffers int
+		buffers int // mixedReply has 6 responses
 	}{
 		"an item error": {encoded(t, failed), 6}, "too few buffers": {whole, 5}, "too many buffers": {whole, 7}, "no buffers": {whole, 0},
-		"cut": {whole[:len(whole)-1], 6}, "a field that is not known": {protowire.AppendVarint(protowire.AppendTag(bytes.Clone(whole), 99, protowire.VarintType), 1), 6},
+		"truncated": {whole[:len(whole)-1], 6}, "a field that is not known": {protowire.AppendVarint(protowire.AppendTag(bytes.Clone(whole), 99, protowire.VarintType), 1), 6},
 		"empty": {nil, 6}, "not a message": {[]byte{0x08, 0x01}, 1},
 		"not UTF-8": {bytes.Replace(bytes.Clone(whole), []byte("a-1"), []byte("a\xff1"), 1), 6},
 	} {
@@ -162,7 +162,7 @@ func TestDecodingIntoBuffersAllocatesOncePerResponse(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	if n > 64+8 {
+	if n > 64+8 { // one for each response, and up to 8 for the whole reply
 		t.Errorf("%.0f allocations for 64 responses, want at most 72", n)
 	}
 }
@@ -222,7 +222,7 @@ func TestCompleteReplyThatDoesNotFitTheBuffersDecodesNormally(t *testing.T) {
 		reply *warifuv1.BatchCompleteResponse
 		ctx   context.Context //nolint:containedctx // carries the buffers
 	}{
-		"an error among them": {failed, withCompleteBuffers(t.Context(), newCompleteBuffers(3))}, "too few buffers": {whole, withCompleteBuffers(t.Context(), newCompleteBuffers(2))},
+		"an item error": {failed, withCompleteBuffers(t.Context(), newCompleteBuffers(3))}, "too few buffers": {whole, withCompleteBuffers(t.Context(), newCompleteBuffers(2))},
 		"too many buffers": {whole, withCompleteBuffers(t.Context(), newCompleteBuffers(4))}, "claim buffers": {whole, withClaimBuffers(t.Context(), make([]*ClaimBuffer, 3))},
 	} {
 		var got warifuv1.BatchCompleteResponse

@@ -32,9 +32,11 @@ type result struct {
 	metadata http.Header
 }
 
+// client makes one unary call, with the header as its metadata.
 type client func(ctx context.Context, request *pb.SimpleRequest, header http.Header) result
 
-// clients connect a library's client, with the interceptor if its configuration is not nil.
+// clients connect each library's client to an address. With a configuration, the client gets the
+// interceptor that adds idempotency keys and retries.
 var clients = map[string]func(*testing.T, string, *idemrpc.ClientConfig) client{
 	"grpc-go": grpcClient, "connect-go": connectClient(), "connect-go JSON": connectClient(connect.WithProtoJSON()),
 	"connect-go gRPC-Web": connectClient(connect.WithGRPCWeb()), "connect-go v2": connect2Client(),

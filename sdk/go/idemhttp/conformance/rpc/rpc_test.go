@@ -41,6 +41,7 @@ type rpcTest struct {
 	runs    atomic.Int32
 }
 
+// start starts a server. Its response is "run N" for the handler's Nth run, unless handle fails.
 func (s *rpcTest) start(c idemrpc.Config, handle func(ctx context.Context, run int32) *status.Status) (address string) {
 	c.Backend, c.Consumer = s.backend, "orders"
 	c.Principal = func(r *http.Request) (string, error) { return s.account + r.Header.Get("X-Org"), nil }
@@ -70,6 +71,7 @@ func order() *pb.SimpleRequest {
 
 func keyed(key string) http.Header { return http.Header{headerKey: {key}} }
 
+// connectFunc returns a client. With a configuration, the client adds keys and retries by itself.
 type connectFunc = func(address string, c *idemrpc.ClientConfig) client
 
 var cases = map[string]func(*rpcTest, connectFunc){
@@ -106,6 +108,7 @@ func declined(context.Context, int32) *status.Status {
 	return must(status.New(codes.FailedPrecondition, "declined: 100% ✗").WithDetails(&errdetails.ErrorInfo{Reason: "NO_FUNDS"}))
 }
 
+// A result or a final error is replayed, but only for the same request from the same account.
 func testReplay(s *rpcTest, connect connectFunc) {
 	for want, handle := range map[string]func(context.Context, int32) *status.Status{"run 1": succeed, "FailedPrecondition NO_FUNDS": declined} {
 		s.runs.Store(0)
@@ -140,6 +143,7 @@ func wantReplayOf(t *testing.T, first, again result) {
 	}
 }
 
+// A key in the request's field takes precedence over the header. Without either, every call runs.
 func testKeyField(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{KeyField: "response_status.message", Optional: true}, succeed), nil)
 	ctx, request := s.t.Context(), order()
@@ -163,6 +167,7 @@ func failOnce(c codes.Code) func(context.Context, int32) *status.Status {
 	}
 }
 
+// ResourceExhausted releases the key, so the next call runs.
 func testTransientError(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{}, failOnce(codes.ResourceExhausted)), nil)
 	s.want(call(s.t.Context(), order(), keyed("k")), "ResourceExhausted", 1)
@@ -170,6 +175,7 @@ func testTransientError(s *rpcTest, connect connectFunc) {
 	s.want(call(s.t.Context(), order(), keyed("k")), "run 2", 2)
 }
 
+// A panic leaves the outcome unknown, so the key stays in flight.
 func testPanic(s *rpcTest, connect connectFunc) {
 	call := connect(s.start(idemrpc.Config{}, func(context.Context, int32) *status.Status { panic("after the effect") }), nil)
 	s.want(call(s.t.Context(), order(), keyed("k")), "Internal", 1)
@@ -189,6 +195,7 @@ func testConcurrentDuplicates(s *rpcTest, connect connectFunc) {
 	}
 }
 
+// The handler outlives its caller's cancellation and deadline, and a retry gets its result.
 func testCallerLeaves(s *rpcTest, connect connectFunc) {
 	ctx, leave := context.WithTimeout(s.t.Context(), time.Minute)
 	defer leave()
@@ -226,8 +233,10 @@ func testClientRetries(s *rpcTest, connect connectFunc) {
 }
 
 // The client retries ResourceExhausted, but not Aborted, Internal or an error that was replayed.
+// Unavailable is configured as final, so its second attempt gets a replay, and the client stops.
 func testClientStops(s *rpcTest, connect connectFunc) {
 	var attempts atomic.Int32
+	// The server calls Config.Time once for each attempt.
 	count := func(*http.Request, string) time.Time { attempts.Add(1); return time.Time{} }
 	for _, c := range []struct {
 		code           codes.Code
@@ -275,6 +284,7 @@ func TestKeyedStreamsAreRefusedAndUnprotectedMethodsPass(t *testing.T) {
 	}
 	for s.server = range servers {
 		all, other := idemrpc.Config{KeyField: "response_status.message"}, idemrpc.Config{Methods: []string{pb.TestService_EmptyCall_FullMethodName}}
+		// No key, a key in the header, a key in the field, and a key for a method that is not protected.
 		got := [...]codes.Code{stream(t.Context(), all, ""), stream(withKey, all, ""), stream(t.Context(), all, "k"), stream(withKey, other, "")}
 		if got != [...]codes.Code{codes.OK, codes.Unimplemented, codes.Unimplemented, codes.OK} {
 			t.Errorf("%s: stream codes = %v, want Unimplemented only for a keyed stream of a protected method", s.server, got)
