@@ -8,10 +8,13 @@ import (
 	"time"
 )
 
+// A client that fails open issues unprotected grants itself during an outage. While one lasts, the
+// client decides InProgress for its event. It expires like a lease, after at least fallbackLease (30s).
+
 // claimUnprotected starts an outage, and claims the event "e" during it.
-func claimUnprotected(t *testing.T, c *Client, f *fake, opts ...ClaimOption) Grant {
+func claimUnprotected(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) Grant {
 	t.Helper()
-	f.down()
+	f.startOutage()
 	claimed, err := c.Claim(t.Context(), event("e"), opts...)
 	if err != nil || claimed.Decision != Unprotected {
 		t.Fatalf("got %+v, %v, want an unprotected grant", claimed, err)
@@ -30,10 +33,10 @@ func wantDecision(t *testing.T, c *Client, want Decision) {
 func TestUnendedUnprotectedGrantIsReportedAndFreesItsEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var reports told
-		c, f := failingOpen(t, reports.option())
+		var reports reconciledLog
+		c, f := newFailOpenClient(t, reports.option())
 		g := claimUnprotected(t, c, f)
-		f.up()
+		f.endOutage()
 
 		time.Sleep(fallbackLease - time.Second)
 		wantDecision(t, c, InProgress)
@@ -49,9 +52,9 @@ func TestUnendedUnprotectedGrantIsReportedAndFreesItsEvent(t *testing.T) {
 func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		lease   time.Duration   // of the claim
-		extends []time.Duration // one each 20 s
-		want    time.Duration
+		lease   time.Duration   // requested by the claim
+		extends []time.Duration // the leases requested by Extend calls 20s apart; 0 is the default
+		want    time.Duration   // the expiry, counted from the claim
 	}{
 		"long lease":                   {lease: time.Hour, want: time.Hour},
 		"lease below the default":      {lease: time.Second, want: fallbackLease},
@@ -61,10 +64,10 @@ func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, f := failingOpen(t)
+				c, f := newFailOpenClient(t)
 				end := time.Now().Add(tt.want)
 				g := claimUnprotected(t, c, f, WithLease(tt.lease))
-				f.up()
+				f.endOutage()
 				for _, lease := range tt.extends {
 					time.Sleep(20 * time.Second)
 					if _, err := c.Extend(t.Context(), g, lease); err != nil {
@@ -84,7 +87,7 @@ func TestUnprotectedGrantLastsAsLongAsALeaseWould(t *testing.T) {
 func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
+		c, f := newFailOpenClient(t)
 		g := claimUnprotected(t, c, f)
 		time.Sleep(2 * fallbackLease)
 
@@ -97,7 +100,7 @@ func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 		}
 
 		wantDecision(t, c, Duplicate)
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		wantDecision(t, c, Duplicate)
 	})
 }
@@ -105,7 +108,7 @@ func TestExpiredUnprotectedGrantCanBeCompletedOnce(t *testing.T) {
 func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
+		c, f := newFailOpenClient(t)
 		g := claimUnprotected(t, c, f)
 		time.Sleep(2 * fallbackLease)
 
@@ -113,7 +116,7 @@ func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		settleAll(t, c, f)
+		endOutageAndAwaitReconcile(t, c, f)
 		wantDecision(t, c, Granted)
 	})
 }
@@ -121,10 +124,10 @@ func TestExpiredUnprotectedGrantCanBeReleased(t *testing.T) {
 func TestUnprotectedRunOfDoDoesNotExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, f := failingOpen(t)
-		f.down()
+		c, f := newFailOpenClient(t)
+		f.startOutage()
 		_, err := c.Do(t.Context(), event("e"), func(ctx context.Context, g Grant) (Completion, error) {
-			f.up()
+			f.endOutage()
 			_, err := c.Extend(ctx, g, 0)
 			time.Sleep(time.Hour)
 			wantDecision(t, c, InProgress)

@@ -21,41 +21,45 @@ var (
 	errAny          = errors.New("any error")
 )
 
-// instance is one instance of a serverless function, on virtual time.
-type instance struct {
+// A Batch processes the messages of one invocation of a serverless function, within its deadline.
+// Under the Hold policy, an expired lease puts its event in doubt, and allows no takeover.
+
+// functionInstance is one instance of a serverless function, on virtual time.
+type functionInstance struct {
 	t       *testing.T
 	srv     *warifutest.Server
 	link    *warifutest.Link
 	client  *warifu.Client
 	cfg     consumer.BatchConfig
-	timeout time.Duration
-	thaw    chan struct{}
+	timeout time.Duration // of each invocation
+	thaw    chan struct{} // resumes a handler that hangs
 
 	mu      sync.Mutex
 	effects []string
 }
 
-func runInstance(t *testing.T, policy warifutest.Policy, test func(*instance)) {
+func runFunctionInstance(t *testing.T, policy warifutest.Policy, test func(*functionInstance)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		srv.Clock.Run()
 		srv.Consumer("orders", policy)
-		test(newInstance(t, srv))
+		test(newFunctionInstance(t, srv))
 	})
 }
 
-func newInstance(t *testing.T, srv *warifutest.Server) *instance {
+func newFunctionInstance(t *testing.T, srv *warifutest.Server) *functionInstance {
 	t.Helper()
-	f := &instance{t: t, srv: srv, link: srv.NewLink(), timeout: time.Minute, thaw: make(chan struct{})}
+	f := &functionInstance{t: t, srv: srv, link: srv.NewLink(), timeout: time.Minute, thaw: make(chan struct{})}
 	f.client = f.link.Client()
 	t.Cleanup(func() { close(f.thaw) })
 	f.cfg = consumer.BatchConfig{Name: "orders", ID: consumer.MessageID(), Handler: consumer.Service(f.client, f.handle), Logger: slog.New(slog.DiscardHandler)}
 	return f
 }
 
-// handle does what the message's "do" header says, or else sleeps for the duration in it.
-func (f *instance) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (done warifu.Completion, _ error) {
+// handle acts on the message's "do" header, or else sleeps for the duration in it. "die" simulates
+// a killed process: the instance loses the server, and the handler never returns.
+func (f *functionInstance) handle(ctx context.Context, m *consumer.Message, _ warifu.Grant) (done warifu.Completion, _ error) {
 	switch m.Header("do") {
 	case "fail":
 		return done, warifu.Retryable(errBatchHandler)
@@ -79,8 +83,9 @@ func (f *instance) handle(ctx context.Context, m *consumer.Message, _ warifu.Gra
 	return done, nil
 }
 
-// invoke processes messages of the form ID/do/group/body. Missing errors stand for nil.
-func (f *instance) invoke(messages string, want ...error) {
+// invoke processes one batch of space-separated messages, each of the form ID/do/orderKey/body.
+// It checks each message's error against want. Missing errors stand for nil.
+func (f *functionInstance) invoke(messages string, want ...error) {
 	f.t.Helper()
 	var deliveries []consumer.Delivery
 	for m := range strings.FieldsSeq(messages) {
@@ -104,7 +109,7 @@ func (f *instance) invoke(messages string, want ...error) {
 	}
 }
 
-func (f *instance) wantEffects(want ...string) {
+func (f *functionInstance) wantEffects(want ...string) {
 	f.t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,18 +118,21 @@ func (f *instance) wantEffects(want ...string) {
 	}
 }
 
-func (f *instance) wantState(id string, want warifu.State) {
+func (f *functionInstance) wantState(id string, want warifu.State) {
 	f.t.Helper()
 	if got := f.srv.Lookup("orders", id).State; got != want {
 		f.t.Errorf("%s is %v, want %v", id, got, want)
 	}
 }
 
-func TestBatchOutcomes(t *testing.T) {
+// In order: a success, its duplicate, other content, a failure, a panic, no ID, a rejection, and
+// a skipped message.
+func TestBatchReturnsAnErrorForEachUnfinishedMessage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.Skip = func(m *consumer.Message) bool { return m.ID == "skip" }
 		f.invoke("a/10s a a///other b/fail c/panic / d/reject skip", nil, nil, warifu.ErrMismatch, errBatchHandler, errAny, errAny)
+		// The panic has left "c" in progress. The retryable failure has released "b".
 		f.invoke("c b", warifu.ErrInProgress)
 		f.cfg.Time = func(*consumer.Message) (time.Time, error) { return time.Now().AddDate(-1, 0, 0), nil }
 		f.invoke("old", warifu.ErrTooOld)
@@ -132,9 +140,10 @@ func TestBatchOutcomes(t *testing.T) {
 	})
 }
 
-func TestBatchKeepsOrder(t *testing.T) {
+func TestBatchFailureBlocksLaterMessagesOfItsOrderKey(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
+		// "c" fails and blocks "d" in key x. A message without an ID blocks "e" in key y.
 		f.invoke("a/2s/x b//x c/fail/x d//x //y e//y f/1s/z", nil, nil, errBatchHandler, consumer.ErrBlocked, errAny, consumer.ErrBlocked)
 		f.wantState("d", warifu.StateAbsent)
 		f.invoke("c/1s/x d//x d//y c//y")
@@ -144,12 +153,14 @@ func TestBatchKeepsOrder(t *testing.T) {
 
 func TestBatchStartsOnlyWhatCanFinish(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{Hold: true}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
 		f.cfg.Concurrency = 1
+		// The invocation has one minute, which is too little for a third handler of 20s.
 		f.invoke("a/20s b/20s c/20s", nil, nil, consumer.ErrNoTime)
 		f.timeout = 0
 		f.invoke("c", consumer.ErrNoTime)
 		f.wantState("c", warifu.StateAbsent)
+		// A grant that arrives too late for the handler is released.
 		f.timeout = 5 * time.Second
 		f.link.Slow(1, 3800*time.Millisecond, warifutest.CallClaim)
 		f.invoke("c", consumer.ErrNoTime)
@@ -158,9 +169,11 @@ func TestBatchStartsOnlyWhatCanFinish(t *testing.T) {
 	})
 }
 
-func TestBatchAwaitsCompletions(t *testing.T) {
+// A handler that returns only when it is canceled still leaves time to store its completion. A
+// completion that cannot be stored is sent in the next invocation, without a second run.
+func TestBatchSucceedsOnlyOnceTheCompletionIsStored(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.link.Unavailable(2, warifutest.CallComplete)
 		f.invoke("a/wait")
 		f.wantState("a", warifu.StateCompleted)
@@ -173,12 +186,13 @@ func TestBatchAwaitsCompletions(t *testing.T) {
 	})
 }
 
-func TestBatchKilled(t *testing.T) {
+func TestEventOfAKilledInstanceIsFreeOrInDoubtSoonAfterItsDeadline(t *testing.T) {
 	t.Parallel()
 	for hold, want := range map[bool]error{false: nil, true: warifu.ErrInDoubt} {
-		runInstance(t, warifutest.Policy{Hold: hold}, func(f *instance) {
+		runFunctionInstance(t, warifutest.Policy{Hold: hold}, func(f *functionInstance) {
 			f.invoke("a//x b/die/x", nil, consumer.ErrHandlerTimeout)
-			next := newInstance(f.t, f.srv)
+			next := newFunctionInstance(f.t, f.srv)
+			// The lease of "b" lasts for up to 2s beyond the first invocation's deadline.
 			next.invoke("a b", nil, warifu.ErrInProgress)
 			next.wantEffects()
 			time.Sleep(2 * time.Second)
@@ -187,11 +201,13 @@ func TestBatchKilled(t *testing.T) {
 	}
 }
 
-func TestBatchRecovery(t *testing.T) {
+// All three handlers hang until their leases expire. The lookup finds the effect of "found", finds none
+// for "absent", which therefore runs again, and fails for "unknown".
+func TestBatchRecoveryLookupResolvesEventsInDoubt(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{Hold: true}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{Hold: true}, func(f *functionInstance) {
 		f.invoke("found/hang absent/hang unknown/hang", errAny, errAny, errAny)
-		next := newInstance(f.t, f.srv)
+		next := newFunctionInstance(f.t, f.srv)
 		lookup := func(_ context.Context, m *consumer.Message, _ warifu.Doubt) (done warifu.Completion, found bool, err error) {
 			if m.ID == "unknown" {
 				err = errBatchHandler
@@ -206,14 +222,15 @@ func TestBatchRecovery(t *testing.T) {
 	})
 }
 
-func TestBatchFrozen(t *testing.T) {
+// The platform freezes an instance between invocations, together with a handler that still runs.
+func TestFrozenHandlerCompletesAfterItsInstanceThaws(t *testing.T) {
 	t.Parallel()
 	for _, leaseMax := range []time.Duration{0, 20 * time.Second} {
-		runInstance(t, warifutest.Policy{Hold: true, LeaseMax: leaseMax}, func(f *instance) {
+		runFunctionInstance(t, warifutest.Policy{Hold: true, LeaseMax: leaseMax}, func(f *functionInstance) {
 			deadline := f.srv.Clock.Now().Add(f.timeout)
 			f.invoke("a/hang/x b//x c", consumer.ErrHandlerTimeout, consumer.ErrNoTime)
 			if extra := f.srv.Lookup("orders", "a").LeaseUntil.Sub(deadline); extra < time.Second || extra > 2*time.Second {
-				f.t.Errorf("the lease ends %v after the deadline", extra)
+				f.t.Errorf("the lease ends %v after the deadline, want 1s to 2s", extra)
 			}
 			time.Sleep(4 * time.Second)
 			f.invoke("a", warifu.ErrInDoubt)
@@ -226,19 +243,20 @@ func TestBatchFrozen(t *testing.T) {
 	}
 }
 
-func TestBatchAwaitsHungHandlers(t *testing.T) {
+func TestAwaitHungHandlersWaitsForHandlersButNotForAnOutage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.cfg.AwaitHungHandlers = true
-		f.invoke("a/59.5s")
+		f.invoke("a/59.5s") // without the option, Process would give up on this handler
 		f.link.Unavailable(0, warifutest.CallComplete)
 		f.invoke("b", consumer.ErrHandlerTimeout) // a kill would lose this completion
 	})
 }
 
+// The cached policy allows a longer lease than the server now does.
 func TestBatchSurvivesAStalePolicy(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.invoke("a")
 		f.srv.Consumer("orders", warifutest.Policy{LeaseMax: 5 * time.Second})
 		f.invoke("b/20s")
@@ -246,9 +264,9 @@ func TestBatchSurvivesAStalePolicy(t *testing.T) {
 	})
 }
 
-func TestBatchOutage(t *testing.T) {
+func TestBatchRetriesABriefOutageAndFailsClosedInALongOne(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{}, func(f *instance) {
+	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
 		f.link.Unavailable(3, warifutest.CallClaim)
 		f.invoke("a")
 		f.link.Unavailable(0)
@@ -257,10 +275,12 @@ func TestBatchOutage(t *testing.T) {
 	})
 }
 
+// Failing open runs a handler without a grant, and reports (reconciles) the run afterwards. After the
+// outage, the duplicates x, y and z must not run, although the circuit breaker has opened.
 func TestBatchFailsOpenOnlyDuringTheOutage(t *testing.T) {
 	t.Parallel()
-	runInstance(t, warifutest.Policy{FailOpen: true}, func(f *instance) {
-		newInstance(f.t, f.srv).invoke("x y z")
+	runFunctionInstance(t, warifutest.Policy{FailOpen: true}, func(f *functionInstance) {
+		newFunctionInstance(f.t, f.srv).invoke("x y z")
 		f.link.Unavailable(3, warifutest.CallClaim)
 		f.link.Unavailable(1, warifutest.CallReconcile)
 		f.invoke("a")

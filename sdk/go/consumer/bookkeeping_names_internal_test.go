@@ -12,7 +12,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 )
 
-func TestBookkeepingNames(t *testing.T) {
+// The loop stores its own state, such as crash markers and retry schedules, as events. Workers of
+// every SDK and version must derive the same IDs for them.
+func TestBookkeepingEventIDsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var v struct {
 		EventID      string `json:"event_id"`
@@ -30,6 +32,7 @@ func TestBookkeepingNames(t *testing.T) {
 	}
 	root, _ := strconv.ParseUint(v.Root, 16, 32)
 	digest, _ := hex.DecodeString(v.Digest)
+	// The vector lists one ID of each kind. The order does not matter.
 	got := []string{
 		markerID(v.EventID, false), markerID(v.EventID, true), retryMarkerID(v.EventID, v.Number), reuseRecordID(digest),
 		crashRecordID(v.EventID, delivery.TriedRecord, lineage{root: 7}, v.Attempt), savedScheduleID(v.EventID, int(v.Attempt)), activeLeaseID(v.EventID),

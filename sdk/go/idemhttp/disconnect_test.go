@@ -18,6 +18,8 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
+// lostClients are the ways to lose a client: it disconnects before the response, disconnects after
+// the first byte, or stays connected without reading.
 var lostClients = []string{"leaves early", "leaves midway", "stalls"}
 
 // loseClient serves one request on a socket, and waits until the middleware has returned.
@@ -73,6 +75,7 @@ func abortOn(err error) {
 	}
 }
 
+// The retry is a replay only if the first request's response was stored.
 func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 	t.Parallel()
 	body, file := make([]byte, 1<<20), filepath.Join(t.TempDir(), "export")
@@ -98,13 +101,13 @@ func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 		for _, client := range lostClients {
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				m, _ := setup(t, func(c *Config) {
+				m, _ := newMiddlewareAndServer(t, func(c *Config) {
 					if client == "stalls" {
 						c.SlowClientTimeout = 200 * time.Millisecond
 					}
 				})
 				loseClient(t, m, client, respond)
-				wantReplay(t, post(m.Wrap(created()), "/", ""), true)
+				wantReplay(t, post(m.Wrap(createdHandler()), "/", ""), true)
 			})
 		}
 	}
@@ -121,9 +124,9 @@ func endlessCopy(w http.ResponseWriter, _ *http.Request) {
 	abortOn(err)
 }
 
-func impatient(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
+func withShortSlowClientTimeout(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
 
-func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
+func TestEndlessStreamEndsAndCompletesWhenItsClientIsLost(t *testing.T) {
 	t.Parallel()
 	for name, respond := range map[string]http.HandlerFunc{"idle": idleEvents, "busy": endlessCopy} {
 		for _, client := range lostClients {
@@ -132,9 +135,9 @@ func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
 			}
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				m, _ := setup(t, impatient)
+				m, _ := newMiddlewareAndServer(t, withShortSlowClientTimeout)
 				loseClient(t, m, client, respond)
-				retry := post(m.Wrap(created()), "/", "")
+				retry := post(m.Wrap(createdHandler()), "/", "")
 				wantReplay(t, retry, true)
 				if retry.Body.Len() > 0 {
 					t.Errorf("replayed a partial body: %q", retry.Body)
@@ -144,14 +147,15 @@ func TestEndlessStreamEndsWithoutItsClient(t *testing.T) {
 	}
 }
 
+// A value under txKey marks the request as running in a database transaction.
 func TestInterruptedStreamRollsBack(t *testing.T) {
 	t.Parallel()
 	backend := backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
 		_, err := handler(context.WithValue(ctx, txKey{}, true), warifu.Grant{})
 		if err == nil {
-			t.Error("the transaction would commit")
+			t.Error("the handler returned no error, so the transaction would commit")
 		}
 		return warifu.Result{}, err
 	})
-	loseClient(t, over(t, backend, impatient), "leaves early", idleEvents)
+	loseClient(t, newMiddleware(t, backend, withShortSlowClientTimeout), "leaves early", idleEvents)
 }

@@ -23,6 +23,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
+// A request's canonical form is the encoding that is hashed to detect a key reused for other content.
+// The arguments of canonical are the message, the fields to ignore, and whether unknown fields count.
+
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -61,10 +64,11 @@ func TestCanonicalFormIsTheWireFormat(t *testing.T) {
 	}
 }
 
-// Digests of these bytes are stored.
+// Digests of these bytes are stored, so a change would turn retries into mismatches.
 func TestCanonicalFormIsFixed(t *testing.T) {
 	t.Parallel()
 	fields := must(structpb.NewStruct(map[string]any{"b": true, "a": "x", "c": nil}))
+	// The expected bytes are protobuf, with the map's entries sorted by key. These are "b" and "c".
 	const entries = "0a070a016212022001" + "0a070a016312020800"
 	for range 20 { // each encoding of the map has a random order
 		for want, m := range map[string]proto.Message{
@@ -88,11 +92,12 @@ func TestCanonicalFormLimitsNesting(t *testing.T) {
 		m = must(anypb.New(m))
 	}
 	if _, err := canonical(m, nil, false); !errors.Is(err, errTooDeep) {
-		t.Errorf("got %v", err)
+		t.Errorf("canonical = %v, want errTooDeep", err)
 	}
 }
 
-func TestKeyField(t *testing.T) {
+// "header" means that the field is unset or unusable, so the key comes from the header.
+func TestKeyComesFromAStringOrIntegerFieldElseTheHeader(t *testing.T) {
 	t.Parallel()
 	m := messageWith(`{"f1": "a", "f2": 7, "f3": {"f1": "b"}, "f4": "c", "f5": true, "f6": ["d"]}`,
 		"STRING", "INT64", `MESSAGE type_name: ".M"`, `MESSAGE type_name: ".google.protobuf.StringValue"`, "BOOL", "STRING label: LABEL_REPEATED")

@@ -13,6 +13,8 @@ func recordPositions(positions *[]string) *Requeued {
 	return &Requeued{Deliver: func(d consumer.Delivery) { *positions = append(*positions, d.Position) }}
 }
 
+// The broker puts returned messages at the end of the queue. Requeued restores their original order
+// from their delivery counts.
 func TestRequeuedRestoresTheOrderAfterAnyInterruptedTakeBacks(t *testing.T) {
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -40,6 +42,9 @@ func TestRequeuedRestoresTheOrderAfterAnyInterruptedTakeBacks(t *testing.T) {
 	}
 }
 
+// The second argument of Add is RabbitMQ's count of earlier deliveries. Unlike Count, it includes
+// those that timed out. Both redeliveries therefore count as third ones, and keep their order. A
+// first delivery's value comes from another queue, and is ignored.
 func TestRequeuedPrefersTheAcquiredCountOfARedelivery(t *testing.T) {
 	var got []string
 	requeued := recordPositions(&got)
@@ -52,6 +57,7 @@ func TestRequeuedPrefersTheAcquiredCountOfARedelivery(t *testing.T) {
 	}
 }
 
+// Add normally holds a message until Flush. A crash meanwhile could use up its last delivery.
 func TestRequeuedDoesNotHoldAMessageNearItsLimit(t *testing.T) {
 	var got []string
 	requeued := recordPositions(&got)

@@ -4,8 +4,15 @@ package delivery
 
 import "testing"
 
-// check returns the rule that a step has broken, or "".
-func check(p *Policy, before *world, in *Input, after *world, effects *Effects) string {
+// These are the invariants of Step, the state machine of one message's delivery. The explorer in
+// explorer_test.go checks them after each step of every short input sequence.
+//
+// A delivery ends when the message is acknowledged, or released to the broker. To park or dead-letter
+// it, the worker publishes a copy to a retry queue or a dead-letter queue. Messages with one order key
+// must run in order, so none may be overtaken.
+
+// checkInvariants returns the rule that a step has broken, or "".
+func checkInvariants(p *Policy, before *simulation, in *Input, after *simulation, effects *Effects) string {
 	s, effect := &after.state, effects.Next.Kind
 	givingUp := after.stopping || after.revoked
 	claims := effect == Claim || effect == ClaimAlone || effect == ClaimLastTry
@@ -24,17 +31,20 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 		return "overtaken: claimed although an earlier message may have been released"
 	case claims && !s.started, s.started && !before.state.started && before.state.Phase != Queued && before.state.Phase != Delayed:
 		return "overtaken: claimed before its turn"
-	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has lost its place already
+	case waitsElsewhere && ordered && !s.CrashCopy: // a crashing message has already lost its position
 		return "overtaken: parked to wait"
 
+	// At its delivery limit, the broker would drop a released message.
 	case effect == Release && s.AtLimit() && s.copyable && !after.revoked && !before.state.leaving && before.state.Phase != Copying:
 		return "a last delivery is released without a try to copy it"
+	// finished means that the handler's completion is not stored yet. A copy can carry it.
 	case effect == Release && after.finished && s.copyable && !before.state.leaving:
 		return "a completion is dropped without a try to copy it"
 	case effect == Run && before.effect.Kind == ReadSchedule && ordered && p.RetryPeriod > 0 && in.Schedule.Next.After(in.Now):
 		return "a restart adds a run"
 	case effect == DeadLetter && in.Kind == Unavailable:
 		return "dead-lettered because of an outage"
+	// An event that has crashed workers twice must run alone. After that, it must wait for a last try.
 	case effect == Run && !s.Ran && s.crashes.level > FirstCrash && (s.crashes.level > SecondCrash || !s.crashes.alone):
 		return "a crashing event runs beside others, or after its limit"
 	case s.Phase == Done && after.paused:
@@ -43,18 +53,19 @@ func check(p *Policy, before *world, in *Input, after *world, effects *Effects) 
 	return ""
 }
 
-// checkEnd lets the faults stop. The delivery must then end, with an acknowledgement unless it gives up.
-func checkEnd(step stepFunc, p *Policy, w world) string {
+// checkEnd gives only healthy inputs from here on. The delivery must then end, with an
+// acknowledgement unless it gives up.
+func checkEnd(step stepFunc, p *Policy, w simulation) string {
 	const stepsMax = 100
 	for range stepsMax {
 		if w.state.Phase == Done {
 			return ""
 		}
-		for _, c := range answers[w.effect.Kind] {
+		for _, c := range inputsAfterEffect[w.effect.Kind] {
 			if w.possible(&c.in) {
 				before := w
 				effects := w.apply(step, p, &c.in)
-				if problem := check(p, &before, &c.in, &w, &effects); problem != "" {
+				if problem := checkInvariants(p, &before, &c.in, &w, &effects); problem != "" {
 					return problem + ", once faults stop"
 				}
 				break
@@ -91,7 +102,7 @@ func TestExplorerFindsPlantedBugs(t *testing.T) {
 			return s, e
 		}
 		if explore(scenario{message: "count=1", prefix: "arrived"}, step, 6, func(transition, *history) {}) == nil {
-			t.Errorf("not found: %s", name)
+			t.Errorf("the explorer did not find the planted bug %q", name)
 		}
 	}
 }

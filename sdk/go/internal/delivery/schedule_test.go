@@ -8,7 +8,9 @@ import (
 	"time"
 )
 
-func TestScheduleVectors(t *testing.T) {
+// A message that waits for a retry is copied to a retry queue, with its schedule in a header. An
+// invalid header decodes as no schedule.
+func TestScheduleHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	var vectors struct {
 		Format, Now, Period int64

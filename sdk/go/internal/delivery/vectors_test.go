@@ -9,6 +9,8 @@ import (
 	"testing"
 )
 
+// Step is the state machine of one message's delivery. A trace is a recorded sequence of its steps.
+
 var rewrite = flag.Bool("rewrite", false, "replace the expected effects in sdk/vectors/consumer")
 
 const vectorsDir = "../../../vectors/consumer"
@@ -32,7 +34,7 @@ func traceFiles(t *testing.T) []string {
 // runTraces returns the file's lines with the effects that the machine gives.
 func runTraces(lines []string, visit func(transition)) (results []string) {
 	var policy Policy
-	var w world
+	var w simulation
 	apply := func(text string) string {
 		from, in := w.state.Phase, parseInput(text)
 		effects := w.apply(Step, &policy, &in)
@@ -44,14 +46,14 @@ func runTraces(lines []string, visit func(transition)) (results []string) {
 		switch words := strings.Fields(input); {
 		case line == "", words[0] == "#", words[0] == "row:":
 		case words[0] == "trace:":
-			policy, w = defaultPolicy(), world{now: epoch}
+			policy, w = defaultPolicy(), simulation{now: epoch}
 		case words[0] == "policy:":
-			set(&policy, words[1:])
+			setFields(&policy, words[1:])
 		case words[0] == "message:":
-			set(&w.state.Message, words[1:])
-		case words[0] == "ready":
+			setFields(&w.state.Message, words[1:])
+		case words[0] == "ready": // short for the three inputs that lead up to the first claim
 			apply("arrived")
-			apply("identified " + word("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
+			apply("identified " + wordIf("copyable", w.state.Origin != DeadLetters) + " " + strings.Join(words[1:], " "))
 			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply("elapsed"))
 		default:
 			line = fmt.Sprintf("%-40s -> %s", strings.TrimSpace(input), apply(input))
@@ -77,7 +79,8 @@ func writeLines(t *testing.T, path string, lines []string) {
 	}
 }
 
-func TestTraces(t *testing.T) {
+// Each line of a trace is "input -> expected phase and effects". Every SDK runs the same traces.
+func TestStepGivesTheEffectsInTheSharedTraces(t *testing.T) {
 	for _, path := range traceFiles(t) {
 		want := readLines(t, path)
 		got := runTraces(want, func(transition) {})
@@ -93,6 +96,7 @@ func TestTraces(t *testing.T) {
 	}
 }
 
+// The state diagram of the consumer loop in ARCHITECTURE.md must agree with the traces.
 func TestDiagramHasEveryPhaseAndOnlyRealTransitions(t *testing.T) {
 	name := func(p Phase) string { return strings.ReplaceAll(phaseNames[p], "-", "") }
 	traced := map[string]bool{"[*] --> new": true, "done --> [*]": true}
