@@ -1,4 +1,4 @@
-/** The programs in Go that tests run: built from this repository, so that they are never older ones. */
+/** Builds the Go programs that tests run, from this repository's current source. */
 
 import { execFileSync } from "node:child_process";
 import { existsSync, linkSync, mkdirSync, renameSync, rmSync } from "node:fs";
@@ -27,9 +27,9 @@ export const moduleFolder = fileURLToPath(new URL("../../../", import.meta.url))
 const cache = fileURLToPath(new URL("../node_modules/.cache/warifu/", import.meta.url));
 
 /**
- * Builds the packages by one command. What is up to date is not linked again; that is seen by
- * the files that are there, so the build begins with links to them. It replaces files and
- * writes into none, so runs at the same time do not disturb each other.
+ * Builds the packages with one command. The output directory starts with hard links to the cached programs, so Go does not
+ * link those that are up to date.
+ * Files are replaced by renaming and never written in place, so concurrent runs do not interfere.
  */
 export function buildPrograms(packages: readonly Package[], module = "."): void {
   const next = join(cache, `next-${String(process.pid)}`);
@@ -47,7 +47,7 @@ export function buildPrograms(packages: readonly Package[], module = "."): void 
   }
 }
 
-/** A program, which the global setup built. */
+/** Returns the path of a program that the global setup built. */
 export function programOf(name: ProgramName): string {
   const path = join(cache, name);
   if (!existsSync(path)) throw new Error(`${name} is not built: vitest's globalSetup is missing`);

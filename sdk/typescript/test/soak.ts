@@ -1,4 +1,4 @@
-/** How much random tests play. */
+/** Scales randomized tests between normal and soak runs. */
 
 import process from "node:process";
 

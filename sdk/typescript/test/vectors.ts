@@ -1,4 +1,4 @@
-/** Reads the cases of sdk/vectors: a case that is not understood is not passed. */
+/** Loads the shared cases in sdk/vectors. An unknown list or field is an error, so that no case passes unchecked. */
 
 import { readFileSync } from "node:fs";
 
@@ -12,10 +12,10 @@ interface Kinds {
 
 type Kind = keyof Kinds;
 
-/** The fields of a case; "?" is behind those that may be missing. */
+/** The fields of a case and their kinds. "?" marks an optional field. */
 export type Shape = Readonly<Record<string, Kind | `${Kind}?`>>;
 
-/** A case of a shape. */
+/** The type of a case that has the shape `S`. */
 export type CaseOf<S extends Shape> = {
   readonly [F in keyof S as S[F] extends Kind ? F : never]: S[F] extends Kind ? Kinds[S[F]] : never;
 } & {
@@ -29,8 +29,8 @@ const format = 1;
 export const vectorsFolder = new URL("../../vectors/", import.meta.url);
 
 /**
- * The lists of cases of a file. It throws for another format, for a list that is missing
- * or not asked for, for an empty one, and for fields that are no part of a case's shape.
+ * Loads a file's lists of cases. It throws on an unknown format, on a missing, empty or unexpected list, and on a field that
+ * is not in the shape.
  */
 export function loadVectors<const L extends Readonly<Record<string, Shape>>>(
   file: string,
@@ -39,7 +39,7 @@ export function loadVectors<const L extends Readonly<Record<string, Shape>>>(
   const content: unknown = JSON.parse(readFileSync(new URL(file, vectorsFolder), "utf8"));
   if (!isRecord(content) || content["format"] !== format) throw new Error(`${file}: not of format ${String(format)}`);
   const unknown = Object.keys(content).filter((name) => name !== "format" && !(name in lists));
-  if (unknown.length > 0) throw new Error(`${file}: nobody runs ${unknown.join(", ")}`);
+  if (unknown.length > 0) throw new Error(`${file}: no test runs ${unknown.join(", ")}`);
   for (const [name, shape] of Object.entries(lists)) {
     const cases = content[name];
     if (!Array.isArray(cases) || cases.length === 0) throw new Error(`${file}: ${name} has no cases`);
@@ -47,19 +47,19 @@ export function loadVectors<const L extends Readonly<Record<string, Shape>>>(
       check(c, shape, `${file}: ${name}[${String(i)}]`);
     });
   }
-  // check() compared every case with its shape, which CaseOf says as a type.
+  // check() has validated every case against its shape.
   return content as { readonly [K in keyof L]: readonly CaseOf<L[K]>[] };
 }
 
 function check(c: unknown, shape: Shape, where: string): void {
-  if (!isRecord(c)) throw new Error(`${where}: no case`);
+  if (!isRecord(c)) throw new Error(`${where}: not an object`);
   for (const field of Object.keys(c)) {
     if (!(field in shape)) throw new Error(`${where}: unknown field ${field}`);
   }
   for (const [field, kind] of Object.entries(shape)) {
     const value = c[field];
     if (value === undefined && kind.endsWith("?")) continue;
-    if (!isKind(value, kind.replace("?", ""))) throw new Error(`${where}: ${field} is no ${kind}`);
+    if (!isKind(value, kind.replace("?", ""))) throw new Error(`${where}: ${field} is not ${kind}`);
   }
 }
 

@@ -128,9 +128,9 @@ export function judge(ledger: Ledger): Verdict {
     verdict.violations.push(...rules.map((rule) => ({ rule, subject: event.id })));
     if (event.key !== "") lastOfKey.set(event.key, history);
   }
-  for (const [process, { toldToStop = Infinity, exited = Infinity }] of ledger.lives) {
+  for (const [process, { stopRequestedAt = Infinity, exited = Infinity }] of ledger.lives) {
     const stopped = ledger.entries.find((e) => e.kind === "stopped" && e.process === process)?.at ?? exited;
-    if (stopped - toldToStop >= stopMs) verdict.violations.push({ rule: "shutdown", subject: process });
+    if (stopped - stopRequestedAt >= stopMs) verdict.violations.push({ rule: "shutdown", subject: process });
   }
   return verdict;
 }

@@ -40,7 +40,7 @@ export interface Fault extends Span {
 
 export interface Life {
   readonly host: string;
-  toldToStop?: number;
+  stopRequestedAt?: number;
   exited?: number;
 }
 

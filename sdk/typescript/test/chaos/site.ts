@@ -38,7 +38,7 @@ export interface Server {
   ready: boolean;
 }
 
-export class Site {
+export class Cluster {
   readonly servers: Server[] = [];
   /** The tenant's key. */
   key = "";

@@ -15,7 +15,7 @@ function record(kind: Entry["kind"], id = "", fence = ""): void {
   appendFileSync(ledger, `${JSON.stringify({ at: Date.now(), process: name, kind, id, fence })}\n`);
 }
 
-// The parent answers in order.
+// The parent responds in order.
 const waiting: ((reply: Stored[]) => void)[] = [];
 process.on("message", (reply: Stored[]) => waiting.shift()?.(reply));
 process.on("disconnect", () => process.exit(1));
@@ -25,7 +25,7 @@ function call(request: Request): Promise<Stored[]> {
   return new Promise((resolve) => waiting.push(resolve));
 }
 
-async function tell(request: Request): Promise<void> {
+async function notify(request: Request): Promise<void> {
   await call(request);
 }
 
@@ -35,9 +35,9 @@ function deliveryOf({ receipt, payload, headers, count, parked }: Stored): Deliv
     message: { topic: consumer, id: payload.id, key: payload.key, headers, body, raw: payload },
     orderKey: parked ? "" : payload.key,
     count,
-    ack: () => tell({ method: "ack", receipt }),
-    release: () => tell({ method: "release", receipt }),
-    forward: (to, added) => tell({ method: "forward", receipt, to, headers: added }),
+    ack: () => notify({ method: "ack", receipt }),
+    release: () => notify({ method: "release", receipt }),
+    forward: (to, added) => notify({ method: "forward", receipt, to, headers: added }),
   };
 }
 

@@ -16,7 +16,7 @@ import { judge, timeline } from "./judge.js";
 import { type Entry, type Life, newLedger, type Payload, retryPeriodMs } from "./ledger.js";
 import { Network } from "./network.js";
 import { Queue, type Request } from "./queue.js";
-import { Site, start, stop } from "./site.js";
+import { Cluster, start, stop } from "./site.js";
 
 const faultsMs = Number(process.env["WARIFU_SOAK_SECONDS"] ?? 600) * 1000;
 const streams = process.env["WARIFU_SOAK_STREAMS"] !== "false";
@@ -63,7 +63,7 @@ class Worker {
   }
 
   async stop(signal: "SIGTERM" | "SIGKILL"): Promise<void> {
-    if (this.#life && signal === "SIGTERM") this.#life.toldToStop = Date.now();
+    if (this.#life && signal === "SIGTERM") this.#life.stopRequestedAt = Date.now();
     if (this.#child) await stop(this.#child, signal);
   }
 
@@ -74,7 +74,7 @@ class Worker {
 
 async function produce(untilMs: number): Promise<void> {
   const random = randomSequence(0);
-  const again: Payload[] = [];
+  const toRedeliver: Payload[] = [];
   for (let n = 0; Date.now() < untilMs; n++) {
     const consumer = random() < 0.5 ? "hold" : "regrant";
     const key = random() < 0.3 ? `${consumer}-${Math.floor(random() * 50)}` : "";
@@ -83,13 +83,13 @@ async function produce(untilMs: number): Promise<void> {
     const event: Payload = { id: `e${n}`, consumer, key, workMs, failure };
     ledger.events.push(event);
     queues[consumer].send(event);
-    if (random() < 0.2 && failure !== "always") again.push(event);
-    for (const duplicate of random() < 0.1 ? again.splice(0) : []) queues[duplicate.consumer].send(duplicate);
+    if (random() < 0.2 && failure !== "always") toRedeliver.push(event);
+    for (const duplicate of random() < 0.1 ? toRedeliver.splice(0) : []) queues[duplicate.consumer].send(duplicate);
     await sleep(eventGapMs);
   }
 }
 
-async function recorded(name: string, host: string | undefined, survivable: boolean, apply: () => unknown): Promise<void> {
+async function recordFault(name: string, host: string | undefined, survivable: boolean, apply: () => unknown): Promise<void> {
   const from = Date.now();
   await apply();
   ledger.faults.push({ name, host, survivable, from, to: Date.now() });
@@ -97,7 +97,7 @@ async function recorded(name: string, host: string | undefined, survivable: bool
 
 function workerFaults({ host, network }: Worker, ms: number): (() => Promise<void>)[] {
   const drop = (what: "all" | "responses") => () =>
-    recorded(`dropped traffic (${what})`, host, false, async () => {
+    recordFault(`dropped traffic (${what})`, host, false, async () => {
       network.dropping[what]++;
       await sleep(ms);
       network.dropping[what]--;
@@ -106,16 +106,16 @@ function workerFaults({ host, network }: Worker, ms: number): (() => Promise<voi
     drop("all"),
     drop("responses"),
     drop("responses"),
-    () => recorded("reset connections", host, true, () => network.reset()),
-    () => recorded("silent connections", host, true, () => network.silence()),
+    () => recordFault("reset connections", host, true, () => network.reset()),
+    () => recordFault("silent connections", host, true, () => network.silence()),
   ];
 }
 
 /** At most one fault at a time hits a server. */
-async function serverFault(site: Site, n: number, kind: "SIGKILL" | "SIGTERM" | "SIGSTOP", ms: number): Promise<void> {
-  const server = site.servers[n];
+async function serverFault(cluster: Cluster, n: number, kind: "SIGKILL" | "SIGTERM" | "SIGSTOP", ms: number): Promise<void> {
+  const server = cluster.servers[n];
   if (server?.ready !== true) return;
-  await recorded(`${kind} for server ${n}`, undefined, true, async () => {
+  await recordFault(`${kind} for server ${n}`, undefined, true, async () => {
     if (kind === "SIGSTOP") {
       server.child.kill(kind);
       await sleep(1000); // until the balancer's health check fails
@@ -126,24 +126,26 @@ async function serverFault(site: Site, n: number, kind: "SIGKILL" | "SIGTERM" | 
     }
     server.ready = false;
     await stop(server.child, kind);
-    await site.startServer(n);
+    await cluster.startServer(n);
   });
 }
 
-async function injectFaults(site: Site, database: Database, workers: Worker[], untilMs: number): Promise<void> {
+async function injectFaults(cluster: Cluster, database: Database, workers: Worker[], untilMs: number): Promise<void> {
   const random = randomSequence(1);
   const pick = <T>(from: T[]) => from[Math.floor(random() * from.length)] as T;
   const running: Promise<unknown>[] = [];
   const cutDatabase = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
   let worker = pick(workers);
   while (Date.now() < untilMs) {
-    if (random() < 0.6) worker = pick(workers); // otherwise two faults meet on one worker
+    if (random() < 0.6) worker = pick(workers); // otherwise two faults hit the same worker
     const [target, ms, n] = [worker, 1000 + 44_000 * random(), pick([0, 1])];
     const faults = [
       ...workerFaults(target, ms),
       ...(["SIGKILL", "SIGTERM"] as const).map((signal) => () => target.restart(signal)),
-      () => serverFault(site, n, pick(["SIGKILL", "SIGTERM", "SIGSTOP"]), ms),
-      () => (random() < 0.3 ? recorded("cut database connections", undefined, true, () => database.schema(cutDatabase)) : target.restart("SIGKILL")),
+      () => serverFault(cluster, n, pick(["SIGKILL", "SIGTERM", "SIGSTOP"]), ms),
+      () => (random() < 0.3 ? recordFault(
+        "cut database connections", undefined, true, () => database.schema(cutDatabase),
+      ) : target.restart("SIGKILL")),
     ];
     running.push(pick(faults)());
     await sleep(2 * faultGapMs * random());
@@ -152,12 +154,12 @@ async function injectFaults(site: Site, database: Database, workers: Worker[], u
 }
 
 /** Waits until only the messages of events in doubt are left, and records what is left. */
-async function settle(site: Site): Promise<void> {
+async function waitForQueuesToDrain(cluster: Cluster): Promise<void> {
   const until = Date.now() + settleMs;
   for (let quiet = 0; quiet < 2 && Date.now() < until; ) {
-    await sleep(retryPeriodMs / 3); // twice this exceeds the time that a worker has to report what it knows
+    await sleep(retryPeriodMs / 3); // twice this exceeds the time that a worker has to report its outcomes
     const list = ["claims", "list", "--state", "IN_DOUBT", "--limit", "0"];
-    const claims = await site.cli<{ eventId: string; fence: string; grantedAt: string }[]>(...list);
+    const claims = await cluster.cli<{ eventId: string; fence: string; grantedAt: string }[]>(...list);
     const doubts = claims.map(({ eventId, fence, grantedAt }) => ({ id: eventId, fence, grantedAt: Date.parse(grantedAt) }));
     const queued = Object.values(queues).flatMap(({ messages }) => [...messages.values()].map(({ payload }) => payload.id));
     ledger.doubts.splice(0, Infinity, ...doubts);
@@ -170,22 +172,22 @@ test("workers keep the invariants under random faults", { timeout: faultsMs + 2 
   const folder = await mkdtemp(join(tmpdir(), "warifu-soak-"));
   const database = await openDatabase();
   onTestFinished(() => database.stop());
-  const site = new Site(database.url, folder, streams);
-  onTestFinished(() => site.close());
-  await Promise.all([site.install(), bundleForNode(new URL("worker.ts", import.meta.url), join(folder, "worker.mjs"))]);
+  const cluster = new Cluster(database.url, folder, streams);
+  onTestFinished(() => cluster.close());
+  await Promise.all([cluster.install(), bundleForNode(new URL("worker.ts", import.meta.url), join(folder, "worker.mjs"))]);
   await symlink(join(root, "node_modules"), join(folder, "node_modules")); // the bundle omits `ws`
   const workers: Worker[] = [];
   for (const consumer of ["hold", "hold", "regrant", "regrant"] as const) {
-    const network = await new Network(site.ports).start();
-    const worker = new Worker(`${consumer}${workers.length}`, consumer, network, { folder, key: site.key });
+    const network = await new Network(cluster.ports).start();
+    const worker = new Worker(`${consumer}${workers.length}`, consumer, network, { folder, key: cluster.key });
     onTestFinished(() => worker.stop("SIGKILL").then(() => network.close()));
     worker.start();
     workers.push(worker);
   }
 
   const until = Date.now() + faultsMs;
-  await Promise.all([produce(until), injectFaults(site, database, workers, until)]);
-  await settle(site);
+  await Promise.all([produce(until), injectFaults(cluster, database, workers, until)]);
+  await waitForQueuesToDrain(cluster);
 
   const lines = (await readFile(join(folder, "ledger"), "utf8")).trim().split("\n");
   for (const line of lines) ledger.entries.push(JSON.parse(line) as Entry);
@@ -196,6 +198,6 @@ test("workers keep the invariants under random faults", { timeout: faultsMs + 2 
   const report = violations.slice(0, 5).map(({ rule, subject }) => `${rule}: ${subject}\n${timeline(ledger, subject)}`);
   expect(violations, `the logs are in ${folder}\n${report.join("\n\n")}`).toEqual([]);
   expect(upgrades > 0, "the workers used streams").toBe(streams);
-  await Promise.all([...workers.map((worker) => worker.stop("SIGKILL")), site.close()]);
+  await Promise.all([...workers.map((worker) => worker.stop("SIGKILL")), cluster.close()]);
   await rm(folder, { recursive: true });
 });

@@ -1,4 +1,4 @@
-/** A handler whose synchronous work outlasts its lease. No timer runs meanwhile, so only the clock can tell it. */
+/** A handler whose synchronous work outlasts its 30 s lease. No timer runs meanwhile, so its signal must check the clock. */
 
 import express from "express";
 import { Hono } from "hono";
@@ -11,8 +11,8 @@ import { idempotent as honoIdempotent } from "../../src/hono.js";
 import type { Client, ProtectedGrant } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { createReceiver, headerKey } from "../../src/webhook.js";
-import { elapse, rig } from "../consumer/rig.js";
-import { options, post } from "../http/apps.js";
+import { advanceSeconds, setupConsumer } from "../consumer/setup.js";
+import { middlewareOptions, post } from "../http/apps.js";
 import { startHttp } from "../listen.js";
 
 afterEach(() => {
@@ -31,7 +31,7 @@ const event = { consumer: "orders", id: "e" };
 const request = () => new Request("http://shop/", { method: "POST", headers: { "Idempotency-Key": "k1" } });
 type Work = (signal: AbortSignal) => Response;
 
-const places: Record<string, (backend: Client, work: Work) => unknown> = {
+const entryPoints: Record<string, (backend: Client, work: Work) => unknown> = {
   do: (client, work) => client.do(event, (_, signal) => void work(signal)),
   "a nested do": (client, work) =>
     client.do(event, async (_, signal) => {
@@ -41,10 +41,12 @@ const places: Record<string, (backend: Client, work: Work) => unknown> = {
     await using lease = client.hold(((await client.claim(event)) as { grant: ProtectedGrant }).grant);
     work(lease.signal);
   },
-  fetch: (backend, work) => idempotent(options<Request>({ backend }), ({ signal }) => work(signal))(request()),
-  hono: (backend, work) => new Hono().use(honoIdempotent(options({ backend }))).post("/", (c) => work(c.req.raw.signal)).fetch(request()),
+  fetch: (backend, work) => idempotent(middlewareOptions<Request>({ backend }), ({ signal }) => work(signal))(request()),
+  hono: (backend, work) => new Hono().use(
+    honoIdempotent(middlewareOptions({ backend })),
+  ).post("/", (c) => work(c.req.raw.signal)).fetch(request()),
   express: async (backend, work) => {
-    await using server = await startHttp(express().use(expressIdempotent(options({ backend })), (req, res) => {
+    await using server = await startHttp(express().use(expressIdempotent(middlewareOptions({ backend })), (req, res) => {
       res.status(work(signalOf(req)!).status).end();
     }));
     await post(server.url);
@@ -54,7 +56,7 @@ const places: Record<string, (backend: Client, work: Work) => unknown> = {
       .fetch(request()),
 };
 
-test.each(Object.entries(places))("the signal of %s reads the clock", async (_, run) => {
+test.each(Object.entries(entryPoints))("the signal of %s reports a lost lease without waiting for a timer", async (_, run) => {
   await using client = createMemoryServer().client();
   const seen: unknown[] = [];
   await run(client, (signal) => {
@@ -81,19 +83,22 @@ test("throwIfAborted and fetch stop a handler that really blocks", async () => {
   expect(effect).not.toHaveBeenCalled();
 });
 
-test.each([{}, { handlerTimeoutMs: 600_000 }])("the consumer loop stops the handler, and counts a failure (%j)", async (more) => {
-  vi.useFakeTimers();
-  const r = rig((_, signal) => {
-    vi.setSystemTime(Date.now() + 35_000); // the lease's clock follows a jump of the wall clock
-    signal.throwIfAborted();
-  });
-  r.broker.expires = false;
-  r.broker.send(["a"]);
-  r.start({ maxAttempts: 1, ...more });
-  await elapse(5);
-  r.expectEffects([]);
-  r.expectDead(["HANDLER_FAILED"]);
-});
+test.each([{}, { handlerTimeoutMs: 600_000 }])(
+  "the consumer loop stops the handler, and counts a failure (%j)",
+  async (overrides) => {
+    vi.useFakeTimers();
+    const env = setupConsumer((_, signal) => {
+      vi.setSystemTime(Date.now() + 35_000); // the lease's clock follows a jump of the wall clock
+      signal.throwIfAborted();
+    });
+    env.broker.expires = false;
+    env.broker.send(["a"]);
+    env.start({ maxAttempts: 1, ...overrides });
+    await advanceSeconds(5);
+    env.expectEffects([]);
+    env.expectDeadLetters(["HANDLER_FAILED"]);
+  },
+);
 
 test("a batch stops the handler at the invocation's deadline, before the lease ends", async () => {
   const client = createMemoryServer().client();

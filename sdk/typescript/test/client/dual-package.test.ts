@@ -23,7 +23,7 @@ it("recognizes the errors of another copy of the package", () => {
   expect(new other.WarifuError({ op: "claim", kind: "UNAVAILABLE" })).toBeInstanceOf(WarifuError);
 });
 
-it("ignores a verdict that a nested call through another copy has used", () => {
+it("ignores a retryable mark that a nested call through another copy has consumed", () => {
   expect(findMark(other.scopeError(other.retryable("busy"), true))).toBeUndefined();
 });
 

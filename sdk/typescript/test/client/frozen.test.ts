@@ -1,4 +1,4 @@
-/** A server freezes behind a TCP balancer. The clients have two tries, so it may cost only one. */
+/** A server freezes behind a TCP balancer. Clients have two tries, so the freeze may cost only one. */
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { type ClientOptions, createClient } from "../../src/index.js";
@@ -6,7 +6,7 @@ import { http2Transport } from "../../src/node/http2.js";
 import { startDev } from "../../src/testing/dev.js";
 import { balance } from "../balancer.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
-import { grantOf } from "./scene.js";
+import { grantOf } from "./harness.js";
 
 const server = await startDev();
 afterAll(() => server[Symbol.asyncDispose]());
@@ -27,7 +27,7 @@ beforeAll(async () => {
   }
 });
 
-test.concurrent.each(transports)("%s leaves its open connections", async (id, options) => {
+test.concurrent.each(transports)("%s retries on a new connection when its open ones freeze", async (id, options) => {
   using balancer = await balance(server.url);
   await using client = createClient({ ...common, ...options(balancer.url) });
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
@@ -40,7 +40,7 @@ test.concurrent.each(transports)("%s leaves its open connections", async (id, op
 test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a renewal on a new connection", async (id, options) => {
   using balancer = await balance(server.url);
   await using client = createClient({ ...common, ...options(balancer.url), tryTimeoutMs: 20_000, retry: { tries: 1 } });
-  await client.policy("frozen"); // so that no policy request meets the freeze
+  await client.policy("frozen"); // so that no policy request is sent during the freeze
   const grant = grantOf(await client.claim({ consumer: "frozen", id: `renewed-${id}` }));
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
   balancer.freeze();
@@ -55,7 +55,7 @@ test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a r
   expect(balancer.latest()).toBeLessThanOrEqual(frozenConnections);
 });
 
-test.concurrent.each(transports)("%s leaves a TLS handshake", async (id, options) => {
+test.concurrent.each(transports)("%s times out a frozen TLS handshake and reconnects", async (id, options) => {
   using balancer = await balance(server.url);
   balancer.freeze(Infinity);
   await using client = createClient({ ...common, ...options(balancer.url.replace("http:", "https:")), tryTimeoutMs: 300 });

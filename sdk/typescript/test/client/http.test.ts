@@ -1,4 +1,4 @@
-/** Faults of the wire: what answers is no server, or its answer is cut. */
+/** Tests the HTTP transports against responses that are truncated, malformed or not from a Warifu server. */
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { once } from "node:events";
@@ -16,8 +16,8 @@ import { hangTimeoutMs, waitUntil } from "../time.js";
 import { startHttp } from "../listen.js";
 import { socketClosed } from "../sockets.js";
 
-/** Serves claims with `listener`; policies are not found. */
-async function serving(listener: RequestListener, options: ClientOptions = {}) {
+/** Starts a server that handles claims with `listener` and responds 404 to GetPolicy, and a client for it. */
+async function startServer(listener: RequestListener, options: ClientOptions = {}) {
   const running = await startHttp((request, response) => {
     if (request.url?.endsWith("/GetPolicy") === true) response.writeHead(404).end();
     else listener(request, response);
@@ -34,27 +34,30 @@ async function serving(listener: RequestListener, options: ClientOptions = {}) {
 
 const event = { consumer: "billing", id: "e" };
 
-async function thrown(work: Promise<unknown>): Promise<WarifuError> {
+async function errorFrom(work: Promise<unknown>): Promise<WarifuError> {
   const error = await work.then(() => undefined, (e: unknown) => e);
   if (error instanceof WarifuError) return error;
   throw error;
 }
 
-function page(status: number, type: string, body: string | Uint8Array, headers: Record<string, string> = {}): RequestListener {
+function respondWith(
+  status: number, type: string, body: string | Uint8Array, headers: Record<string, string> = {},
+): RequestListener {
   return (_, response) => {
     response.writeHead(status, { "Content-Type": type, ...headers }).end(body);
   };
 }
 
-/** Says that more is to come, and breaks off. */
-function cut(status: number, type: string, body: string | Uint8Array): RequestListener {
+/** Declares a longer body than it sends, and then closes the connection. */
+function respondTruncated(status: number, type: string, body: string | Uint8Array): RequestListener {
   return (_, response) => {
     response.writeHead(status, { "Content-Type": type, "Content-Length": "1000" });
     response.write(body, () => { response.destroy(); });
   };
 }
 
-function answer(): Uint8Array {
+/** Returns a valid BatchClaim response with the decision TOO_OLD. */
+function validResponse(): Uint8Array {
   return toBinary(
     BatchClaimResponseSchema,
     create(BatchClaimResponseSchema, {
@@ -71,53 +74,54 @@ function answer(): Uint8Array {
 const proto = "application/proto";
 const json = "application/json";
 const switching = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n";
-/** More than any reply. */
+/** One byte above the response size limit. */
 const large = new Uint8Array((4 << 20) + 1);
 
-/** Node's own HTTP client is what a client takes by itself here; fetch, what it takes elsewhere. */
-const ways: readonly (readonly [name: string, options: ClientOptions])[] = [
+/** The client uses node:http on Node, and fetch elsewhere. */
+const transports: readonly (readonly [name: string, options: ClientOptions])[] = [
   ["node:http", {}],
   ["fetch", { fetch: globalThis.fetch }],
 ];
 
-describe.each(ways)("%s", (_way, way) => {
-  const serve = (listener: RequestListener, options: ClientOptions = {}) => serving(listener, { ...way, ...options });
+describe.each(transports)("%s", (_transport, transportOptions) => {
+  const serve = (listener: RequestListener, options: ClientOptions = {}) =>
+    startServer(listener, { ...transportOptions, ...options });
 
-  describe("what is not a Warifu server", () => {
+  describe("a response that is not from Warifu is classified, with an unknown outcome", () => {
     const rows: [name: string, listener: RequestListener, kind: ErrorKind, text?: string][] = [
-      ["login page", page(200, "text/html", "<html>"), "REPLY"],
-      ["JSON for a success", page(200, json, "{}"), "REPLY"],
-      ["empty success", page(200, proto, ""), "REPLY", "0 responses for 1 items"],
-      ["rubbish", page(200, proto, new Uint8Array([0xff, 0xff, 0xff])), "REPLY"],
-      ["not found", page(404, "text/plain", "no"), "REPLY"],
-      ["error of a program", page(500, "text/html", "<html>oops"), "REPLY"],
-      ["proxy without upstream", page(502, "text/html", "bad gateway"), "UNAVAILABLE"],
-      ["proxy that sends upstream away", page(503, "text/plain", "try later"), "UNAVAILABLE"],
-      ["proxy that says JSON and is not", page(503, json, "<html>"), "UNAVAILABLE"],
-      ["proxy with JSON of its own", page(503, json, '{"error":"busy"}'), "UNAVAILABLE"],
-      ["proxy with a list", page(503, json, "[]"), "UNAVAILABLE"],
-      ["proxy whose error is cut", cut(503, json, '{"code":"unava'), "UNAVAILABLE"],
-      ["error that is cut", cut(500, json, '{"code":"inte'), "UNAVAILABLE"],
-      ["gateway that waited too long", page(504, "text/html", ""), "UNAVAILABLE"],
-      ["too many requests", page(429, "text/html", ""), "UNAVAILABLE"],
-      ["proxy that wants a login", page(401, "text/html", ""), "UNAUTHENTICATED"],
-      ["proxy that forbids", page(403, "text/html", ""), "PERMISSION_DENIED"],
-      ["redirect", page(307, "text/html", "", { Location: "/elsewhere" }), "REPLY"],
-      ["redirect to another method", page(303, "text/html", "", { Location: "/elsewhere" }), "REPLY"],
-      ["reply that is cut", cut(200, proto, answer().subarray(0, 10)), "UNAVAILABLE"],
-      ["reply without a byte", cut(200, proto, ""), "UNAVAILABLE"],
+      ["login page", respondWith(200, "text/html", "<html>"), "REPLY"],
+      ["JSON for a success", respondWith(200, json, "{}"), "REPLY"],
+      ["empty success", respondWith(200, proto, ""), "REPLY", "0 responses for 1 items"],
+      ["invalid Protobuf", respondWith(200, proto, new Uint8Array([0xff, 0xff, 0xff])), "REPLY"],
+      ["not found", respondWith(404, "text/plain", "no"), "REPLY"],
+      ["a 500 page", respondWith(500, "text/html", "<html>oops"), "REPLY"],
+      ["proxy without upstream", respondWith(502, "text/html", "bad gateway"), "UNAVAILABLE"],
+      ["a plain 503", respondWith(503, "text/plain", "try later"), "UNAVAILABLE"],
+      ["a 503 with HTML labeled as JSON", respondWith(503, json, "<html>"), "UNAVAILABLE"],
+      ["a 503 with other JSON", respondWith(503, json, '{"error":"busy"}'), "UNAVAILABLE"],
+      ["a 503 with a JSON array", respondWith(503, json, "[]"), "UNAVAILABLE"],
+      ["a truncated 503", respondTruncated(503, json, '{"code":"unava'), "UNAVAILABLE"],
+      ["a truncated 500", respondTruncated(500, json, '{"code":"inte'), "UNAVAILABLE"],
+      ["gateway timeout", respondWith(504, "text/html", ""), "UNAVAILABLE"],
+      ["too many requests", respondWith(429, "text/html", ""), "UNAVAILABLE"],
+      ["a proxy's 401", respondWith(401, "text/html", ""), "UNAUTHENTICATED"],
+      ["a proxy's 403", respondWith(403, "text/html", ""), "PERMISSION_DENIED"],
+      ["redirect", respondWith(307, "text/html", "", { Location: "/elsewhere" }), "REPLY"],
+      ["redirect to another method", respondWith(303, "text/html", "", { Location: "/elsewhere" }), "REPLY"],
+      ["a truncated success", respondTruncated(200, proto, validResponse().subarray(0, 10)), "UNAVAILABLE"],
+      ["a success that is truncated before its body", respondTruncated(200, proto, ""), "UNAVAILABLE"],
       ["connection that is reset", (request) => { request.socket.destroy(); }, "UNAVAILABLE"],
-      ["another protocol", (request) => { request.socket.write(switching); }, "UNAVAILABLE"],
-      ["page without an end", page(200, proto, large), "OVERLOADED", "too large"],
-      ["gateway with an error without an end", page(502, "text/html", large), "UNAVAILABLE"],
-      ["no HTTP", (request) => { request.socket.end("SSH-2.0-OpenSSH_9.2\r\n"); }, "UNAVAILABLE"],
+      ["a protocol switch", (request) => { request.socket.write(switching); }, "UNAVAILABLE"],
+      ["an oversized success", respondWith(200, proto, large), "OVERLOADED", "too large"],
+      ["an oversized 502", respondWith(502, "text/html", large), "UNAVAILABLE"],
+      ["a server that does not speak HTTP", (request) => { request.socket.end("SSH-2.0-OpenSSH_9.2\r\n"); }, "UNAVAILABLE"],
     ];
     test.each(rows)("%s", async (...[, listener, kind, text]) => {
       const { client } = await serve((request, response) => {
-        expect(request.url).not.toContain("elsewhere"); // with the API key
+        expect(request.url).not.toContain("elsewhere"); // following the redirect would leak the API key
         listener(request, response);
       });
-      const error = await thrown(client.claim(event));
+      const error = await errorFrom(client.claim(event));
       expect(error).toMatchObject({ kind, outcomeUnknown: true, op: "claim" });
       if (text !== undefined) expect(error.message).toContain(text);
     });
@@ -129,11 +133,11 @@ describe.each(ways)("%s", (_way, way) => {
       requests++;
       response.writeHead(307, { Location: "/elsewhere" }).end();
     }, { retry: { tries: 3, delayMinMs: 1 } });
-    await thrown(client.claim(event));
+    await errorFrom(client.claim(event));
     expect(requests).toBe(1);
   });
 
-  test("a large reply is read, and one item of it is not kept with all of it", async () => {
+  test("a large result is copied, so that it does not retain the response's buffer", async () => {
     const body = new Uint8Array(900_000).fill(7);
     const { client } = await serve((request, response) => {
       void readAll(request).then(() => {
@@ -157,9 +161,9 @@ describe.each(ways)("%s", (_way, way) => {
     expect(claim.stored.body.buffer.byteLength).toBe(body.length);
   });
 
-  test("a reply that ends with its connection is whole, in its own time", async () => {
+  test("a response that is delimited by closing the connection is read in full", async () => {
     const { client } = await serve((request) => {
-      request.socket.write(`HTTP/1.0 200 OK\r\nContent-Type: ${proto}\r\n\r\n`, () => request.socket.end(answer()));
+      request.socket.write(`HTTP/1.0 200 OK\r\nContent-Type: ${proto}\r\n\r\n`, () => request.socket.end(validResponse()));
     });
     await expect(client.claim(event)).resolves.toMatchObject({ decision: "TOO_OLD" });
   });
@@ -170,10 +174,17 @@ describe.each(ways)("%s", (_way, way) => {
   ])("a URL may have %s, and a path", async (_, host, origin) => {
     const server = await startHttp((request, response) => {
       const found = request.url === "/a/b/warifu.v1.ClaimService/BatchClaim";
-      response.writeHead(found ? 200 : 404, { "Content-Type": proto }).end(answer());
+      response.writeHead(found ? 200 : 404, { "Content-Type": proto }).end(validResponse());
     }, host);
     const { port } = new URL(server.url);
-    const client = createClient({ url: `${origin}:${port}/a/b/`, apiKey: "k", retry: { tries: 1 }, tryTimeoutMs: hangTimeoutMs, closeTimeoutMs: 1, ...way });
+    const client = createClient({
+      url: `${origin}:${port}/a/b/`,
+      apiKey: "k",
+      retry: { tries: 1 },
+      tryTimeoutMs: hangTimeoutMs,
+      closeTimeoutMs: 1,
+      ...transportOptions,
+    });
     onTestFinished(async () => {
       await client.close();
       await server.close();
@@ -181,11 +192,11 @@ describe.each(ways)("%s", (_way, way) => {
     await expect(client.claim(event)).resolves.toMatchObject({ decision: "TOO_OLD" });
   });
 
-  test("a connection that was closed while it was idle costs no answer", async () => {
+  test("a claim succeeds after the server closes an idle connection", async () => {
     let served = 0;
     const { client, server } = await serve((_, response) => {
       served++;
-      response.writeHead(200, { "Content-Type": proto }).end(answer());
+      response.writeHead(200, { "Content-Type": proto }).end(validResponse());
     }, { retry: { tries: 3, delayMinMs: 1 } });
     await client.claim(event);
     server.closeAllConnections();
@@ -193,75 +204,84 @@ describe.each(ways)("%s", (_way, way) => {
     expect(served).toBe(2);
   });
 
-  test("a request says who asks, what it is, and how long it waits", async () => {
-    const heard: IncomingMessage[] = [];
+  test("a request carries its key, content type and timeout, and reuses connections", async () => {
+    const requests: IncomingMessage[] = [];
     const sockets = new Set<unknown>();
     const { client } = await serve((request, response) => {
-      heard.push(request);
+      requests.push(request);
       sockets.add(request.socket);
-      response.writeHead(200, { "Content-Type": proto }).end(answer());
+      response.writeHead(200, { "Content-Type": proto }).end(validResponse());
     });
     for (let n = 0; n < 10; n++) await client.claim(event);
-    expect(heard[0]?.headers).toMatchObject({
+    expect(requests[0]?.headers).toMatchObject({
       authorization: "Bearer wf_test_key", "content-type": proto, "connect-timeout-ms": String(hangTimeoutMs), "connect-protocol-version": "1",
     });
-    expect(heard[0]?.url).toBe("/warifu.v1.ClaimService/BatchClaim");
-    expect(sockets.size).toBeLessThanOrEqual(2); // the policy's is used again as well
+    expect(requests[0]?.url).toBe("/warifu.v1.ClaimService/BatchClaim");
+    expect(sockets.size).toBeLessThanOrEqual(2); // the policy request may open a second one
   });
 
-  // A proxy may put another type on it; what was refused must not become what nobody answered.
-  test.each([json, "application/json; charset=utf-8", "Application/JSON", "text/plain"])("all that an error says is read, as %s", async (type) => {
-    const info = create(ErrorInfoSchema, { reason: Reason.STORE_FULL, requestId: "req-7", retryAfter: { seconds: 9n }, notApplied: true });
-    const base64 = (b: Uint8Array): string => Buffer.from(b).toString("base64").replace(/=+$/, "");
-    const details = [{ type: "warifu.v1.ErrorInfo", value: base64(toBinary(ErrorInfoSchema, info)) }];
-    const { client } = await serve(page(503, type, JSON.stringify({ code: "unavailable", message: "told by the server", details })));
-    expect(await thrown(client.claim(event))).toMatchObject({
-      kind: "UNAVAILABLE", reason: "STORE_FULL", requestId: "req-7", retryAfterMs: 9000, notApplied: true,
-      code: "unavailable", detail: "told by the server",
-    });
-  });
+  // A proxy may change the content type. The error must not then look like an outage with an unknown outcome.
+  test.each([json, "application/json; charset=utf-8", "Application/JSON", "text/plain"])(
+    "an error's details are decoded with the content type %s",
+    async (type) => {
+      const info = create(
+        ErrorInfoSchema, { reason: Reason.STORE_FULL, requestId: "req-7", retryAfter: { seconds: 9n }, notApplied: true },
+      );
+      const base64 = (b: Uint8Array): string => Buffer.from(b).toString("base64").replace(/=+$/, "");
+      const details = [{ type: "warifu.v1.ErrorInfo", value: base64(toBinary(ErrorInfoSchema, info)) }];
+      const { client } = await serve(
+        respondWith(503, type, JSON.stringify({ code: "unavailable", message: "told by the server", details })),
+      );
+      expect(await errorFrom(client.claim(event))).toMatchObject({
+        kind: "UNAVAILABLE", reason: "STORE_FULL", requestId: "req-7", retryAfterMs: 9000, notApplied: true,
+        code: "unavailable", detail: "told by the server",
+      });
+    },
+  );
 
   test.each([
     ["a gateway's RetryInfo", "google.rpc.RetryInfo", new Uint8Array([0x0a, 0x02, 0x08, 0x03]), 3000],
-    ["a damaged RetryInfo", "google.rpc.RetryInfo", new Uint8Array([0x0a, 0x09, 0x08, 0x03]), 0],
-    ["a damaged ErrorInfo", "warifu.v1.ErrorInfo", new Uint8Array([0xff]), 0],
-  ])("%s", async (_, type, value, retryAfterMs) => {
+    ["a corrupt RetryInfo", "google.rpc.RetryInfo", new Uint8Array([0x0a, 0x09, 0x08, 0x03]), 0],
+    ["a corrupt ErrorInfo", "warifu.v1.ErrorInfo", new Uint8Array([0xff]), 0],
+  ])("a 503 with %s is UNAVAILABLE, with a retry delay only if it is readable", async (_, type, value, retryAfterMs) => {
     const details = [{ type, value: Buffer.from(value).toString("base64") }];
-    const { client } = await serve(page(503, json, JSON.stringify({ code: "unavailable", details })));
-    expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", retryAfterMs, notApplied: false });
+    const { client } = await serve(respondWith(503, json, JSON.stringify({ code: "unavailable", details })));
+    expect(await errorFrom(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", retryAfterMs, notApplied: false });
   });
 
-  test("where nobody listens nothing was applied", async () => {
+  test("a refused connection is UNAVAILABLE and not applied", async () => {
     const { client, server } = await serve(() => undefined);
     server.close();
-    expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied: true, code: "unavailable" });
+    expect(await errorFrom(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied: true, code: "unavailable" });
   });
 
-  test.each(["connect", "getaddrinfo"])("what fails in %s was never sent", async (syscall) => {
+  test.each(["connect", "getaddrinfo"])("a failure in %s is not applied", async (syscall) => {
     const cause = Object.assign(new Error("unreachable"), { code: "EHOSTUNREACH", syscall });
     const fetch = (): Promise<Response> => Promise.reject(new TypeError("fetch failed", { cause }));
     const { client } = await serve(() => undefined, { fetch });
-    expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied: true, detail: "unreachable" });
+    expect(await errorFrom(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied: true, detail: "unreachable" });
   });
 
   test.each([
-    ["none of its addresses takes", ["connect", "connect"], true, "unreachable by connect"],
-    ["one of its addresses may have taken", ["connect", "read"], false, "unreachable by read"],
-  ])("of what %s it is told whether it was sent", async (_, syscalls, notApplied, detail) => {
+    ["every address fails to connect", ["connect", "connect"], true, "unreachable by connect"],
+    ["one address fails after connecting", ["connect", "read"], false, "unreachable by read"],
+  ])("an AggregateError is not applied only if nothing was sent: %s", async (_, syscalls, notApplied, detail) => {
     const errors = syscalls.map((syscall) => Object.assign(new Error(`unreachable by ${syscall}`), { syscall }));
     const fetch = (): Promise<Response> => Promise.reject(new TypeError("fetch failed", { cause: new AggregateError(errors) }));
     const { client } = await serve(() => undefined, { fetch });
-    expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied, detail });
+    expect(await errorFrom(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", notApplied, detail });
   });
 
-  test("a server that does not answer is given up", async () => {
-    const silent: ServerResponse[] = [];
-    const { client } = await serve((_, response) => { silent.push(response); }, { tryTimeoutMs: 30 });
-    expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE", code: "deadline_exceeded", notApplied: false });
+  test("a request to a silent server ends on timeout or abort", async () => {
+    const unanswered: ServerResponse[] = [];
+    const { client } = await serve((_, response) => { unanswered.push(response); }, { tryTimeoutMs: 30 });
+    expect(await errorFrom(client.claim(event))).toMatchObject({
+      kind: "UNAVAILABLE", code: "deadline_exceeded", notApplied: false,
+    });
     const caller = new AbortController();
-    const left = thrown(client.claim({ ...event, id: "f" }, { signal: caller.signal, waitMs: 1 }));
+    const aborted = errorFrom(client.claim({ ...event, id: "f" }, { signal: caller.signal, waitMs: 1 }));
     caller.abort(new Error("no time"));
-    expect(await left).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
+    expect(await aborted).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
   });
 });
 
@@ -269,30 +289,30 @@ async function readAll(request: IncomingMessage): Promise<void> {
   await request.forEach(() => undefined);
 }
 
-test("Node's own client: a request ends with its caller", async () => {
-  const heard: IncomingMessage[] = [];
+test("node:http closes the socket when the caller aborts", async () => {
+  const requests: IncomingMessage[] = [];
   let closed = 0;
-  const { client } = await serving((request, response) => {
-    heard.push(request);
-    if (heard.length > 1) response.writeHead(404).end(); // what gives the claim back
+  const { client } = await startServer((request, response) => {
+    requests.push(request);
+    if (requests.length > 1) response.writeHead(404).end(); // the request that abandons the claim
     else request.socket.once("close", () => closed++);
   }, { tryTimeoutMs: Infinity }); // so that only the abort closes the socket
   const caller = new AbortController();
-  const left = thrown(client.claim(event, { signal: caller.signal, waitMs: 1 }));
-  await waitUntil(() => heard.length === 1);
+  const aborted = errorFrom(client.claim(event, { signal: caller.signal, waitMs: 1 }));
+  await waitUntil(() => requests.length === 1);
   caller.abort(new Error("no time"));
-  expect(await left).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
+  expect(await aborted).toMatchObject({ kind: "CANCELED", cause: new Error("no time") });
   await waitUntil(() => closed === 1);
 });
 
-test("Node's own client: an answer by another protocol is one at once", async () => {
-  const { client } = await serving((request) => { request.socket.write(switching); });
-  expect(await thrown(client.claim(event))).toMatchObject({ code: "unavailable", detail: "closed without a response" });
+test("node:http fails immediately on a protocol switch", async () => {
+  const { client } = await startServer((request) => { request.socket.write(switching); });
+  expect(await errorFrom(client.claim(event))).toMatchObject({ code: "unavailable", detail: "closed without a response" });
 });
 
-test("Node's own client: an idle connection ends with the client", async () => {
-  const { client, server } = await serving((_, response) => {
-    response.writeHead(200, { "Content-Type": proto }).end(answer());
+test("node:http closes idle connections when the client closes", async () => {
+  const { client, server } = await startServer((_, response) => {
+    response.writeHead(200, { "Content-Type": proto }).end(validResponse());
   });
   // Without idle timeouts on either side, only close() can end a connection.
   const idleTimer = vi.spyOn(Socket.prototype, "setTimeout").mockReturnThis();
@@ -305,26 +325,26 @@ test("Node's own client: an idle connection ends with the client", async () => {
   await Promise.all(ends);
 });
 
-test("Node's own client: https is spoken where a URL says so, in capitals too", async () => {
-  const { server } = await serving(() => undefined);
-  const { port } = server.address() as AddressInfo; // of TCP
-  const greeting = once(server, "clientError");
+test("node:http uses TLS for an HTTPS URL in capitals", async () => {
+  const { server } = await startServer(() => undefined);
+  const { port } = server.address() as AddressInfo; // it listens on TCP
+  const handshakeError = once(server, "clientError");
   const client = createClient({ url: `HTTPS://127.0.0.1:${port}`, apiKey: "k", retry: { tries: 1 }, closeTimeoutMs: 1 });
   onTestFinished(() => client.close());
-  expect(await thrown(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE" });
-  const [, socket] = await greeting as [Error, Socket];
+  expect(await errorFrom(client.claim(event))).toMatchObject({ kind: "UNAVAILABLE" });
+  const [, socket] = await handshakeError as [Error, Socket];
   socket.destroy();
 });
 
 test.each([
   ["Node", {}, true],
-  ["a Node that has no such function", { process: { ...process, getBuiltinModule: undefined } }, false],
+  ["Node without getBuiltinModule", { process: { ...process, getBuiltinModule: undefined } }, false],
   ["Bun", { process: { ...process, versions: { ...process.versions, bun: "1.4.5" } } }, false],
   ["Deno", { process: { ...process, versions: { ...process.versions, deno: "2.9.6" } } }, false],
-  ["a worker that speaks as Node", { navigator: { userAgent: "Cloudflare-Workers" } }, false],
-  ["a page", { process: undefined, navigator: { userAgent: "Mozilla/5.0" } }, false],
-])("%s is told by what it is", (_, globals, own) => {
+  ["a Cloudflare worker with Node compatibility", { navigator: { userAgent: "Cloudflare-Workers" } }, false],
+  ["a browser", { process: undefined, navigator: { userAgent: "Mozilla/5.0" } }, false],
+])("node:http is used only on real Node: %s", (_, globals, usesNodeHttp) => {
   for (const [name, value] of Object.entries(globals)) vi.stubGlobal(name, value);
   onTestFinished(() => { vi.unstubAllGlobals(); });
-  expect(nodePost("http://127.0.0.1") !== undefined).toBe(own);
+  expect(nodePost("http://127.0.0.1") !== undefined).toBe(usesNodeHttp);
 });

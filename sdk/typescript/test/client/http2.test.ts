@@ -42,7 +42,7 @@ async function finish(call: Call): Promise<Call["session"]> {
   return call.session;
 }
 
-test("an old connection gets no new calls, and closes after its last one", async () => {
+test("a connection past its maximum age gets no new calls, and closes after its last one", async () => {
   const start = await setup(1000);
   const waiting = await start(0);
   expect(await finish(await start(499))).toBe(waiting.session);
@@ -55,7 +55,7 @@ test("an old connection gets no new calls, and closes after its last one", async
   await Promise.all(closed);
 });
 
-test("an age of 0 keeps the connection", async () => {
+test("a maximum age of 0 keeps the connection forever", async () => {
   const start = await setup(0);
   expect(await finish(await start(0))).toBe(await finish(await start(1e9)));
 });
@@ -64,7 +64,7 @@ test.each([-1, NaN])("an age of %d is rejected", (maxConnectionAgeMs) => {
   expect(() => http2Transport({ url: "http://127.0.0.1", maxConnectionAgeMs })).toThrow(TypeError);
 });
 
-test("a refused request can be retried", async () => {
+test("a refused stream fails as Unavailable, so that it can be retried", async () => {
   const { stream, result } = await (await setup(0))(0);
   stream.close(constants.NGHTTP2_REFUSED_STREAM);
   await expect(result).rejects.toMatchObject({ code: Code.Unavailable });

@@ -31,8 +31,8 @@ async function admin(method: string, body: object): Promise<{ secret: string }> 
 
 const newKey = async () => (await admin("CreateKey", { scopes: ["claim"] })).secret;
 
-/** A folder that is updated as Kubernetes updates a Secret volume. */
-function volume(first: string) {
+/** Creates a key file that `swap` updates as Kubernetes updates a Secret volume. */
+function secretVolume(first: string) {
   const home = mkdtempSync(join(tmpdir(), "warifu-"));
   onTestFinished(() => rmSync(home, { recursive: true }));
   let versions = 0;
@@ -49,7 +49,7 @@ function volume(first: string) {
 }
 
 /** Returns the keys that a call tries if the server refuses them all. */
-async function tried(source: KeySource): Promise<string[]> {
+async function keysTried(source: KeySource): Promise<string[]> {
   const keys: string[] = [];
   await expect(source((key) => (keys.push(key), Promise.reject(new RPCError("refused", "unauthenticated"))))).rejects.toThrow(RPCError);
   return keys;
@@ -57,7 +57,7 @@ async function tried(source: KeySource): Promise<string[]> {
 
 test("rotation under load fails no call", async () => {
   let key = await newKey();
-  const { path, swap } = volume(key);
+  const { path, swap } = secretVolume(key);
   await using client = createClient({ url: server.url, apiKey: keyFile(path), retry: { tries: 1 }, tryTimeoutMs: 60_000 });
   const held = await client.claim({ consumer: "c", id: "held" });
   const load = { on: true, events: 0 };
@@ -78,33 +78,33 @@ test("rotation under load fails no call", async () => {
 
 test("a missing, empty or half-written file keeps the last key", async () => {
   const [first, second, warn] = [await newKey(), await newKey(), vi.fn()];
-  const { path, swap } = volume(first);
+  const { path, swap } = secretVolume(first);
   const source = keyFile(path, { warn });
   for (const length of [0, 10, second.length - 9, second.length - 1]) {
     swap(second.slice(0, length));
-    expect(await tried(source)).toEqual([first]);
+    expect(await keysTried(source)).toEqual([first]);
   }
   rmSync(path);
-  expect(await tried(source)).toEqual([first]);
+  expect(await keysTried(source)).toEqual([first]);
   expect(warn).toHaveBeenCalledOnce();
   writeFileSync(path, Buffer.from(`\ufeff${second}\r\n`, "utf16le"));
-  expect(await tried(source)).toEqual([first, second]);
+  expect(await keysTried(source)).toEqual([first, second]);
 });
 
-test("a new key is used without a refusal, and the old one remains a fallback for a minute", async () => {
+test("a new key is used without waiting for a rejection, and the old one remains a fallback for a minute", async () => {
   const now = vi.spyOn(performance, "now").mockReturnValue(0);
-  const { path, swap } = volume("first");
+  const { path, swap } = secretVolume("first");
   const source = keyFile(path);
   swap("second");
   now.mockReturnValue(1000);
   await expect.poll(() => source((key) => Promise.resolve(key)), { timeout: 60_000 }).toBe("second");
-  expect(await tried(source)).toEqual(["second", "first"]);
+  expect(await keysTried(source)).toEqual(["second", "first"]);
   now.mockReturnValue(61_000);
-  expect(await tried(source)).toEqual(["second"]);
+  expect(await keysTried(source)).toEqual(["second"]);
 });
 
 test("a file without a key is refused at once", () => {
-  expect(() => keyFile(volume("").path)).toThrow(TypeError);
+  expect(() => keyFile(secretVolume("").path)).toThrow(TypeError);
   expect(() => keyFile("")).toThrow(TypeError);
 });
 
@@ -117,13 +117,13 @@ test.each([
     const client = createClient();
     client.do({ consumer: "key-file", id: "${type}" }, () => {})
       .then((result) => console.log(result.decision, client instanceof Client)).finally(() => client.close());`;
-  const env = { WARIFU_URL: server.url, WARIFU_API_KEY_FILE: volume(server.apiKey).path };
+  const env = { WARIFU_URL: server.url, WARIFU_API_KEY_FILE: secretVolume(server.apiKey).path };
   const { stdout } = await promisify(execFile)(process.execPath, [`--input-type=${type}`, "-e", program], { cwd: root, env, timeout: 60_000 });
   expect(stdout).toBe("GRANTED true\n");
 });
 
-test("the client follows the file that WARIFU_API_KEY_FILE names", async () => {
-  const { path, swap } = volume("unknown-key");
+test("the client reloads the file that WARIFU_API_KEY_FILE names", async () => {
+  const { path, swap } = secretVolume("unknown-key");
   vi.stubEnv("WARIFU_API_KEY", "").stubEnv("WARIFU_API_KEY_FILE", path);
   await using client = createClient({ url: server.url });
   swap(server.apiKey);
@@ -131,7 +131,7 @@ test("the client follows the file that WARIFU_API_KEY_FILE names", async () => {
 });
 
 test("WARIFU_API_KEY_FILE is read only if nothing else gives a key", async () => {
-  vi.stubEnv("WARIFU_API_KEY", "").stubEnv("WARIFU_API_KEY_FILE", `${volume("").path}.missing`);
+  vi.stubEnv("WARIFU_API_KEY", "").stubEnv("WARIFU_API_KEY_FILE", `${secretVolume("").path}.missing`);
   expect(() => createClient({ url: server.url })).toThrow(TypeError);
   await createClient({ url: server.url, apiKey: server.apiKey }).close();
   await createClient({ transport: { unary: vi.fn(), stream: vi.fn() } }).close();

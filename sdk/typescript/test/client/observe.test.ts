@@ -4,15 +4,16 @@ import { doJSON } from "../../src/json.js";
 import { flushReports, observe, observeStats, type ObserveStats } from "../../src/observe.js";
 import { type ConsumerPolicy, createMemoryServer, type MemoryServer } from "../../src/testing.js";
 
+// In observe mode every handler runs. The client reports each run to the server, and counts what it would have decided.
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
-const none = { recorded: 0, duplicates: 0, mismatches: 0, tooOld: 0, inDoubt: 0, unusable: 0, dropped: 0, waiting: 0 };
+const zeroStats = { recorded: 0, duplicates: 0, mismatches: 0, tooOld: 0, inDoubt: 0, unusable: 0, dropped: 0, waiting: 0 };
 const event = (id: string, content = 1): WarifuEvent =>
   ({ consumer: "c", id, digests: [{ scheme: "s", value: Uint8Array.of(content) }] });
 
 /** Advances the timers until the work ends. */
-async function settled<T>(work: Promise<T>): Promise<T> {
+async function runTimersUntil<T>(work: Promise<T>): Promise<T> {
   const done = vi.fn();
   void work.then(done, done);
   for (await vi.advanceTimersByTimeAsync(0); done.mock.calls.length === 0; ) await vi.advanceTimersByTimeAsync(10);
@@ -26,28 +27,28 @@ function setup(policy: ConsumerPolicy = {}, options: ClientOptions = {}) {
   /** Returns the delay that `do` added. */
   const run = async (e: WarifuEvent, completion: Completion = {}): Promise<number> => {
     const [handler, startMs] = [vi.fn(() => completion), Date.now()];
-    expect(await settled(client.do(e, handler))).toMatchObject({ decision: "UNPROTECTED", accepted: true });
+    expect(await runTimersUntil(client.do(e, handler))).toMatchObject({ decision: "UNPROTECTED", accepted: true });
     expect(handler).toHaveBeenCalledExactlyOnceWith(expect.objectContaining({ observed: true }), expect.anything());
     return Date.now() - startMs;
   };
-  const expectStats = (want: Partial<ObserveStats>) => expect(observeStats(client)).toEqual({ ...none, ...want });
+  const expectStats = (want: Partial<ObserveStats>) => expect(observeStats(client)).toEqual({ ...zeroStats, ...want });
   return { server, client, warn, run, expectStats };
 }
 
 async function replayed(client: Client, e: WarifuEvent) {
-  const result = await settled(client.do(e, () => ({ body: "ran again" })));
+  const result = await runTimersUntil(client.do(e, () => ({ body: "ran again" })));
   return result.decision === "DUPLICATE" ? { ...result.stored, body: new TextDecoder().decode(result.stored.body) } : result;
 }
 
-test("observed events replay after the switch", async () => {
+test("events recorded in observe mode replay for an enforcing client", async () => {
   const { server, client, run, expectStats } = setup({ hold: true, resultBytesMax: 1024 });
   await run(event("a"), { body: "first" });
   await run(event("a"), { body: "second" });
   await run(event("a", 2));
   await run(event("large"), { body: new Uint8Array(2048) });
-  await expect(settled(client.do(event("failed"), () => Promise.reject(new RangeError())))).rejects.toThrow(RangeError);
-  await settled(client.do(event("rejected"), () => Promise.reject(reject())));
-  await settled(flushReports(client, 3_600_000));
+  await expect(runTimersUntil(client.do(event("failed"), () => Promise.reject(new RangeError())))).rejects.toThrow(RangeError);
+  await runTimersUntil(client.do(event("rejected"), () => Promise.reject(reject())));
+  await runTimersUntil(flushReports(client, 3_600_000));
   expectStats({ recorded: 3, duplicates: 1, mismatches: 1 });
   expect(server.lookup("c", "failed").state).toBe("ABSENT");
   expect(await replayed(server.client(), event("a"))).toMatchObject({ body: "first" });
@@ -60,8 +61,8 @@ test("bad input fails no handler, and is logged once", async () => {
   const untyped = [{ ...event("a"), id: undefined }, { ...event("a"), time: "now" }] as unknown as WarifuEvent[];
   for (const e of [event(""), event("\ud800"), { consumer: "c", id: "a" }, ...untyped, { ...event("old"), time: new Date(1e12) }]) await run(e);
   await run(event("bad result"), { contentType: "\n" });
-  expect(await settled(doJSON(client, event("bad JSON"), () => 1n))).toMatchObject({ is: "VALUE", value: 1n });
-  await settled(flushReports(client, 3_600_000));
+  expect(await runTimersUntil(doJSON(client, event("bad JSON"), () => 1n))).toMatchObject({ is: "VALUE", value: 1n });
+  await runTimersUntil(flushReports(client, 3_600_000));
   expectStats({ recorded: 2, tooOld: 1, unusable: 7 });
   expect(warn.mock.calls.filter(([text]) => text.includes("unusable"))).toHaveLength(1);
 });
@@ -93,7 +94,7 @@ test("reports are bounded, and a closed client still runs the handler", async ()
   const { client, run, expectStats } = setup({}, { apiKey: "wrong", closeTimeoutMs: 1 });
   for (let i = 0; i < 130; i++) await run(event(String(i)), { body: new Uint8Array(512 << 10) });
   expectStats({ waiting: 127, dropped: 3 });
-  await settled(client.close());
+  await runTimersUntil(client.close());
   await run(event("closed"));
   expectStats({ dropped: 131 });
 });
@@ -104,7 +105,7 @@ test("close flushes the reports", async () => {
   await run(event("a"));
   await vi.advanceTimersByTimeAsync(60_000);
   setTimeout(() => down.end(), 1000);
-  await settled(client.close());
+  await runTimersUntil(client.close());
   expect(server.lookup("c", "a").state).toBe("COMPLETED");
 });
 
@@ -128,7 +129,7 @@ test("the journal keeps a report until it is delivered, by this client or the ne
   expect(entries.size).toBe(0);
   server.unavailable(0);
   await run(event("b"), { body: "kept" });
-  await settled(client.close());
+  await runTimersUntil(client.close());
   expectStats({ recorded: 1 });
   server.heal();
   const next = server.client({ journal });
@@ -136,7 +137,7 @@ test("the journal keeps a report until it is delivered, by this client or the ne
   expect(await replayed(next, event("b"))).toMatchObject({ body: "kept" });
 });
 
-test.each([[300, 300], [60_000, 500]])("do waits for a journal write of %d ms for %d ms", async (writeMs, waitMs) => {
+test.each([[300, 300], [60_000, 500]])("during a journal write of %d ms, do waits %d ms", async (writeMs, waitMs) => {
   const put = () => new Promise<void>((resolve) => setTimeout(resolve, writeMs));
   const done = () => Promise.resolve();
   const { server, run } = setup({}, { journal: { place: "slow", bytesMax: 1 << 20, recover: () => [], put, remove: done, close: done } });
@@ -148,11 +149,11 @@ test.each([[300, 300], [60_000, 500]])("do waits for a journal write of %d ms fo
 test("a report waits for an enforcing worker that holds the event", async () => {
   const { server, run, expectStats } = setup({ hold: true });
   const enforcing = server.client();
-  const claim = await settled(enforcing.claim(event("a")));
+  const claim = await runTimersUntil(enforcing.claim(event("a")));
   await run(event("a"));
   await vi.advanceTimersByTimeAsync(10_000);
   expectStats({ waiting: 1 });
-  if (claim.decision === "GRANTED") await settled(enforcing.release(claim.grant));
+  if (claim.decision === "GRANTED") await runTimersUntil(enforcing.release(claim.grant));
   await vi.advanceTimersByTimeAsync(10_000);
   expect(server.lookup("c", "a").state).toBe("COMPLETED");
 });
@@ -161,8 +162,8 @@ test("claim, complete and record observe too", async () => {
   const { client, expectStats } = setup();
   for (let i = 0; i < 2; i++) {
     const claim = await client.claim(event("a"));
-    if (claim.decision === "UNPROTECTED" && claim.grant) await settled(client.complete(claim.grant));
+    if (claim.decision === "UNPROTECTED" && claim.grant) await runTimersUntil(client.complete(claim.grant));
   }
-  expect(await settled(client.record(event("a", 2), {}))).toMatchObject({ decision: "GRANTED" });
+  expect(await runTimersUntil(client.record(event("a", 2), {}))).toMatchObject({ decision: "GRANTED" });
   expectStats({ recorded: 1, duplicates: 1, mismatches: 1 });
 });

@@ -1,30 +1,30 @@
-/** Options beyond those that all languages share: see refusals.test.ts for these. */
+/** Tests client options beyond the shared vectors, which refusals.test.ts runs. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createClient } from "../../src/index.js";
-import { failingOpen, fakeTime, pass } from "../failopen/fake.js";
+import { setupFailOpen, useFakeTime, advanceTime } from "../failopen/fake.js";
 
-beforeEach(fakeTime);
+beforeEach(useFakeTime);
 afterEach(() => vi.useRealTimers());
 
-// Fetch refuses all of them at each call, or asks somewhere else: it would look like an outage, and open.
+// With these URLs, every call would fail or go elsewhere. That would look like an outage, and the client would fail open.
 test.each([
   "http://user:secret@warifu.example", "https://warifu.example?tenant=1", "https://warifu.example/path?tenant=1",
   "https://warifu.example/#here", "https:///path", "https://warifu example",
-])("no URL to call at: %s", (url) => {
+])("createClient rejects the URL %s", (url) => {
   expect(() => createClient({ url, apiKey: "wf_key" })).toThrow("must be http(s)://host:port");
 });
 
 test.each(["http://[::1]:8080", "https://warifu.example/a/path/", "HTTPS://warifu.example", "https://warifu.example/@team"])(
-  "a URL to call at: %s",
+  "createClient accepts the URL %s",
   async (url) => {
     await createClient({ url, apiKey: "wf_key" }).close();
   },
 );
 
-test("times that no timer takes are long, and not over at once", async () => {
+test("an infinite timeout is capped at the longest timer, instead of firing immediately", async () => {
   const timeouts: (number | undefined)[] = [];
-  const { client, fake } = await failingOpen({ tryTimeoutMs: Infinity, closeTimeoutMs: Infinity });
+  const { client, fake } = await setupFailOpen({ tryTimeoutMs: Infinity, closeTimeoutMs: Infinity });
   const transport = fake.transport;
   const other = createClient({
     tryTimeoutMs: Infinity,
@@ -38,9 +38,9 @@ test("times that no timer takes are long, and not over at once", async () => {
   await client.do({ consumer: "billing", id: "e" }, () => undefined);
   let closed = false;
   const closing = client.close().then(() => { closed = true; });
-  await pass(60_000);
+  await advanceTime(60_000);
   expect(closed).toBe(false);
   fake.up();
-  await pass(1000);
+  await advanceTime(1000);
   await closing;
 });

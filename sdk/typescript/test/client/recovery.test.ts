@@ -2,11 +2,12 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { type Handler, type LookupResult, type Recovery, retryable } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 
+// Recovery resolves an in-doubt event with a lookup function that checks whether its effect happened.
 const event = { consumer: "pay", id: "a" };
-const missing = (): LookupResult => ({ found: false });
+const notFound = (): LookupResult => ({ found: false });
 
-/** Returns an event whose lease expired `ageMs` ago. */
-async function inDoubt(ageMs = 60_000) {
+/** Sets up an in-doubt event whose lease expired `ageMs` ago. */
+async function setupInDoubt(ageMs = 60_000) {
   const server = createMemoryServer();
   server.consumer("pay", { hold: true, onUnavailable: "FAIL_OPEN", acceptHoldFailOpen: true });
   const [dead, client] = [server.client(), server.client()];
@@ -25,46 +26,48 @@ test.each([
   [{ body: "x".repeat(300 << 10) }, { omitted: "TOO_LARGE", body: new Uint8Array() }],
   [{ contentType: "\n" }, { omitted: "TOO_LARGE" }],
 ])("a found effect is stored and replayed (%#)", async (completion, stored) => {
-  const { charge, deliver } = await inDoubt();
+  const { charge, deliver } = await setupInDoubt();
   expect(await deliver(() => ({ found: true, completion }))).toMatchObject({ decision: "DUPLICATE", accepted: true, stored });
-  expect(await deliver(missing)).toMatchObject({ decision: "DUPLICATE", stored });
+  expect(await deliver(notFound)).toMatchObject({ decision: "DUPLICATE", stored });
   expect(charge).not.toHaveBeenCalled();
 });
 
-test("one of several successors runs, after the delay", async () => {
-  const { server, charge, deliver } = await inDoubt(59_999);
-  expect(await deliver(missing)).toMatchObject({ decision: "IN_PROGRESS", retryAfterMs: 1 });
+test("if the effect is not found, one of several deliveries runs, after the delay", async () => {
+  const { server, charge, deliver } = await setupInDoubt(59_999);
+  expect(await deliver(notFound)).toMatchObject({ decision: "IN_PROGRESS", retryAfterMs: 1 });
   server.clock.advance(1);
-  await Promise.all([deliver(missing), deliver(missing), deliver(missing)]);
+  await Promise.all([deliver(notFound), deliver(notFound), deliver(notFound)]);
   expect(charge).toHaveBeenCalledOnce();
 });
 
 test.each([() => Promise.reject(retryable("down")), () => undefined, () => ({ body: "paid" })])("a failed lookup changes nothing (%#)", async (lookup) => {
-  const { server, deliver } = await inDoubt();
+  const { server, deliver } = await setupInDoubt();
   expect(await deliver(lookup as unknown as Recovery["lookup"])).toMatchObject({ decision: "IN_DOUBT", cause: expect.any(Error) as unknown });
   expect(server.lookup("pay", "a")).toMatchObject({ state: "IN_DOUBT", attempt: 1 });
 });
 
-test("a lookup does not vouch for a later attempt", async () => {
-  const { server, charge, deliver } = await inDoubt();
+test("a lookup's result is discarded if another attempt ran in the meantime", async () => {
+  const { server, charge, deliver } = await setupInDoubt();
   charge.mockRejectedValue(new RangeError());
   const result = await deliver(async () => {
-    await expect(deliver(missing)).rejects.toThrow(RangeError);
+    await expect(deliver(notFound)).rejects.toThrow(RangeError);
     server.clock.advance(3_600_000);
-    return missing();
+    return notFound();
   });
   expect(result.decision).toBe("IN_DOUBT");
   expect(charge).toHaveBeenCalledOnce();
 });
 
 test("a recovery never fails open", async () => {
-  const { server, client, charge } = await inDoubt();
-  const lookup = (): LookupResult => (server.storeOutage(), missing());
+  const { server, client, charge } = await setupInDoubt();
+  const lookup = (): LookupResult => (server.storeOutage(), notFound());
   await expect(client.do(event, charge, { recovery: { delayMs: 0, lookup } })).rejects.toMatchObject({ kind: "UNAVAILABLE" });
   expect(charge).not.toHaveBeenCalled();
 });
 
 test.each([["undeclared", 0], ["pay", NaN], ["pay", -1]])("consumer %s with delay %d is invalid", async (consumer, delayMs) => {
-  const { client } = await inDoubt();
-  await expect(client.claim({ consumer, id: "a" }, { recovery: { delayMs, lookup: missing } })).rejects.toMatchObject({ kind: "INVALID", field: "recovery" });
+  const { client } = await setupInDoubt();
+  await expect(
+    client.claim({ consumer, id: "a" }, { recovery: { delayMs, lookup: notFound } }),
+  ).rejects.toMatchObject({ kind: "INVALID", field: "recovery" });
 });

@@ -1,4 +1,4 @@
-/** Bad input is refused for the same reasons and with the same words as in every language: sdk/vectors/refusals.json. */
+/** Runs sdk/vectors/refusals.json: every SDK rejects bad input with the same error fields and message. */
 
 import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -32,7 +32,7 @@ interface Options {
   readonly error: string;
 }
 
-// What it says is compared with what happens, field by field, so a file of another shape fails.
+// The tests compare each field with the actual error, so a file of another shape fails.
 const file = JSON.parse(readFileSync(new URL("refusals.json", vectorsFolder), "utf8")) as {
   readonly format: number;
   readonly refusals: readonly Refusal[];
@@ -43,10 +43,10 @@ const refusalFields = new Set([
   "name", "call", "set", "text", "times", "number", "ill_formed", "kind", "reason", "field", "limit", "state", "not_applied", "error",
 ]);
 
-test("the file is of the format that is read here", () => {
+test("the vector file has the expected format and no unknown fields", () => {
   expect(file.format).toBe(1);
   expect(file.refusals.length).toBeGreaterThan(100);
-  expect(file.refusals.flatMap((r) => Object.keys(r).filter((field) => !refusalFields.has(field)))).toEqual([]);
+  expect(file.refusals.flatMap((vector) => Object.keys(vector).filter((field) => !refusalFields.has(field)))).toEqual([]);
 });
 
 let server: DevServer;
@@ -65,15 +65,15 @@ afterAll(async () => {
   await server.stop();
 });
 
-// One after the other: a field is named with its place in the batch.
-describe("refusals", () => {
-  test.each(file.refusals)("$name", async (r) => {
-    const call = spoiled(r);
-    if (r.set === "released" || r.set === "completed") await end(call, r.set);
-    const other = r.set === "api_key" ? createClient({ url: server.url, apiKey: r.text ?? "" }) : undefined;
-    const error = await made(r.call, call, other ?? (r.set === "closed" ? closed : client));
+// These run sequentially, because a field's name includes its index in the batch.
+describe("invalid calls", () => {
+  test.each(file.refusals)("$name", async (vector) => {
+    const call = argumentsFor(vector);
+    if (vector.set === "released" || vector.set === "completed") await claimAndEnd(call, vector.set);
+    const other = vector.set === "api_key" ? createClient({ url: server.url, apiKey: vector.text ?? "" }) : undefined;
+    const error = await errorOfCall(vector.call, call, other ?? (vector.set === "closed" ? closed : client));
     await other?.close();
-    if (!(error instanceof WarifuError)) throw new Error(`${r.name}: ${String(error)}`);
+    if (!(error instanceof WarifuError)) throw new Error(`${vector.name}: ${String(error)}`);
     expect({
       kind: error.kind,
       reason: error.reason,
@@ -83,19 +83,19 @@ describe("refusals", () => {
       notApplied: error.notApplied,
       error: error.message.split("; request ")[0],
     }).toEqual({
-      kind: r.kind,
-      reason: r.reason ?? "",
-      field: r.field ?? "",
-      limit: r.limit ?? "",
-      state: r.state ?? "",
-      notApplied: r.not_applied ?? false,
-      error: r.error,
+      kind: vector.kind,
+      reason: vector.reason ?? "",
+      field: vector.field ?? "",
+      limit: vector.limit ?? "",
+      state: vector.state ?? "",
+      notApplied: vector.not_applied ?? false,
+      error: vector.error,
     });
     expect(error.requestId !== "").toBe(error.reason !== "");
   });
 });
 
-/** All that a call takes, of which one thing is spoiled. */
+/** The arguments of a call. */
 interface Call {
   consumer: string;
   id: string;
@@ -110,7 +110,8 @@ interface Call {
 
 const digest: Digest = { scheme: "raw/v1", value: new Uint8Array([1]) };
 
-function spoiled(r: Refusal): Call {
+/** Returns valid arguments, with the one that the vector's `set` names replaced. */
+function argumentsFor(vector: Refusal): Call {
   const call: Call = {
     consumer: "inventory",
     id: crypto.randomUUID(),
@@ -122,9 +123,9 @@ function spoiled(r: Refusal): Call {
     completion: { body: "done", contentType: "text/plain" },
     rejections: [],
   };
-  const text = r.ill_formed === true ? "a\ud800" : (r.text ?? "").repeat(r.times ?? 1);
-  const { number = 0, times = 0 } = r;
-  const sets: Readonly<Record<string, () => Partial<Call>>> = {
+  const text = vector.ill_formed === true ? "a\ud800" : (vector.text ?? "").repeat(vector.times ?? 1);
+  const { number = 0, times = 0 } = vector;
+  const setters: Readonly<Record<string, () => Partial<Call>>> = {
     api_key: () => ({}),
     closed: () => ({}),
     nothing: () => ({}),
@@ -150,8 +151,8 @@ function spoiled(r: Refusal): Call {
     rejections: () => ({ rejections: [rejection(text)] }),
     rejections_twice: () => ({ rejections: [rejection(text), rejection(text)] }),
   };
-  const set = sets[r.set];
-  if (set === undefined) throw new Error(`nobody knows how to set ${r.set}`);
+  const set = setters[vector.set];
+  if (set === undefined) throw new Error(`unknown value of set: ${vector.set}`);
   return { ...call, ...set() };
 }
 
@@ -168,8 +169,8 @@ function eventOf({ consumer, id, digests, time }: Call) {
   return { consumer, id, digests, ...(time !== undefined && { time }) };
 }
 
-/** Has the event granted, and its attempt ended. */
-async function end(call: Call, how: "released" | "completed"): Promise<void> {
+/** Claims the event, and then releases or completes the attempt. */
+async function claimAndEnd(call: Call, how: "released" | "completed"): Promise<void> {
   const claim = await client.claim(eventOf(call));
   if (claim.decision !== "GRANTED") throw new Error(claim.decision);
   const { attemptId, fence } = claim.grant;
@@ -177,27 +178,28 @@ async function end(call: Call, how: "released" | "completed"): Promise<void> {
   await (how === "released" ? client.release(claim.grant) : client.complete(claim.grant, { body: "another" }));
 }
 
-function made(call: Refusal["call"], c: Call, by: Client): Promise<unknown> {
+/** Makes the call, and returns its error. */
+function errorOfCall(call: Refusal["call"], c: Call, caller: Client): Promise<unknown> {
   const event = eventOf(c);
   const { consumer, id: eventId, attemptId, fence, completion, rejections } = c;
   const grant: ProtectedGrant = {
     unprotected: false, consumer, eventId, attemptId, fence, attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false,
   };
   const calls: Readonly<Record<Refusal["call"], () => Promise<unknown>>> = {
-    claim: () => by.claim(event, c.options),
-    record: () => by.record(event, completion, c.options),
-    complete: () => by.complete(grant, completion),
-    extend: () => by.extend(grant, c.options),
-    release: () => by.release(grant),
-    lookup: () => by.lookup(consumer, eventId),
-    policy: () => by.policy(consumer),
-    do: () => doJSON(by, event, () => { throw new Error("the handler ran"); }, { rejections }),
+    claim: () => caller.claim(event, c.options),
+    record: () => caller.record(event, completion, c.options),
+    complete: () => caller.complete(grant, completion),
+    extend: () => caller.extend(grant, c.options),
+    release: () => caller.release(grant),
+    lookup: () => caller.lookup(consumer, eventId),
+    policy: () => caller.policy(consumer),
+    do: () => doJSON(caller, event, () => { throw new Error("the handler ran"); }, { rejections }),
   };
   return calls[call]().catch((error: unknown) => error);
 }
 
-/** How the options of the file are called here. */
-const named: Readonly<Record<string, (value: string | number) => object>> = {
+/** Maps the file's option names to this SDK's options. */
+const optionSetters: Readonly<Record<string, (value: string | number) => object>> = {
   url: (url) => ({ url }),
   api_key: (apiKey) => ({ apiKey }),
   timeout_ms: (tryTimeoutMs) => ({ tryTimeoutMs }),
@@ -215,7 +217,7 @@ const named: Readonly<Record<string, (value: string | number) => object>> = {
 test.each(file.options)("options: $name", ({ options, error }) => {
   const given: { retry?: object; batching?: object } = {};
   for (const [name, value] of Object.entries(options)) {
-    const one: typeof given = named[name]!(value);
+    const one: typeof given = optionSetters[name]!(value);
     const retry = one.retry && { retry: { ...given.retry, ...one.retry } };
     const batching = one.batching && { batching: { ...given.batching, ...one.batching } };
     Object.assign(given, one, retry, batching);

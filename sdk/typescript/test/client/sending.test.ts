@@ -1,4 +1,4 @@
-/** How calls travel together, are sent again, and are given up. */
+/** Tests how the client batches, retries, hedges and cancels calls. */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -17,7 +17,9 @@ import { unbounded } from "../../src/runtime/call-scope.js";
 import { Writer } from "../../src/encoding/protobuf.js";
 import { attemptOf, claimRequest, prepareCompletion, sizeOfClaim } from "../../src/transport/request.js";
 import { Failure } from "../../src/transport/errors.js";
-import { ended, event, failing, like, refusal, Scene, settle, thrown, unavailable } from "./scene.js";
+import {
+  runTimersUntil, event, failTimes, errorWith, serverError, Harness, flushPending, errorFrom, unavailable,
+} from "./harness.js";
 
 beforeEach(() => { vi.useFakeTimers(); });
 afterEach(() => {
@@ -25,156 +27,167 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-const own = "7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11";
+const callerAttemptId = "7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11";
 
-/** Answers nobody until it is let go. */
-function held(scene: Scene): () => void {
-  let go: () => void = () => undefined;
-  const gate = new Promise<void>((resolve) => (go = resolve));
-  scene.before = () => gate;
-  return go;
+/** Blocks every request until the returned function is called. */
+function blockRequests(harness: Harness): () => void {
+  let unblock: () => void = () => undefined;
+  const gate = new Promise<void>((resolve) => (unblock = resolve));
+  harness.beforeRequest = () => gate;
+  return unblock;
 }
 
-function sizes(scene: Scene): number[] {
-  // Only batches are sent there.
-  return scene.requests.filter((r) => r.name === "BatchClaim").map((r) => (r.message as pb.BatchClaimRequest).items.length);
+function batchSizes(harness: Harness): number[] {
+  // The method name determines the message's type.
+  return harness.requests.filter((r) => r.name === "BatchClaim").map((r) => (r.message as pb.BatchClaimRequest).items.length);
 }
 
 describe("batches", () => {
-  test("calls that are made at the same time travel together, and a lone one at once", async () => {
-    const scene = new Scene({ batching: { senders: 1 } });
-    const go = held(scene);
-    const first = scene.client.claim(event("0"));
-    await settle();
-    const others = Array.from({ length: 9 }, (_, n) => scene.client.claim(event(String(n + 1))));
-    await settle();
-    expect(sizes(scene)).toEqual([1]);
-    go();
+  test("a single call is sent immediately, and calls that queue behind it share a batch", async () => {
+    const harness = new Harness({ batching: { senders: 1 } });
+    const unblock = blockRequests(harness);
+    const first = harness.client.claim(event("0"));
+    await flushPending();
+    const others = Array.from({ length: 9 }, (_, n) => harness.client.claim(event(String(n + 1))));
+    await flushPending();
+    expect(batchSizes(harness)).toEqual([1]);
+    unblock();
     const claims = await Promise.all([first, ...others]);
     expect(claims.map((c) => c.decision === "GRANTED" && c.grant.eventId)).toEqual(Array.from({ length: 10 }, (_, n) => String(n)));
-    expect(sizes(scene)).toEqual([1, 9]);
-    await scene.client.close();
+    expect(batchSizes(harness)).toEqual([1, 9]);
+    await harness.client.close();
   });
 
-  test("they are bounded by items, by bytes, and by senders", async () => {
-    const scene = new Scene({ batching: { senders: 2, itemsMax: 4 } });
-    const go = held(scene);
-    const many = Array.from({ length: 12 }, (_, n) => scene.client.claim(event(String(n))));
-    await settle();
-    expect(sizes(scene)).toEqual([4, 4]);
-    go();
+  test("are limited by items, bytes and concurrent senders", async () => {
+    const harness = new Harness({ batching: { senders: 2, itemsMax: 4 } });
+    const unblock = blockRequests(harness);
+    const many = Array.from({ length: 12 }, (_, n) => harness.client.claim(event(String(n))));
+    await flushPending();
+    expect(batchSizes(harness)).toEqual([4, 4]);
+    unblock();
     await Promise.all(many);
-    expect(sizes(scene)).toEqual([4, 4, 4]);
+    expect(batchSizes(harness)).toEqual([4, 4, 4]);
     const body = new Uint8Array(250 << 10);
-    await Promise.all(Array.from({ length: 5 }, (_, n) => scene.client.record(event(`l${n}`), { body })));
-    expect(sizes(scene).slice(3)).toEqual([3, 2]);
-    await scene.client.close();
+    await Promise.all(Array.from({ length: 5 }, (_, n) => harness.client.record(event(`l${n}`), { body })));
+    expect(batchSizes(harness).slice(3)).toEqual([3, 2]);
+    await harness.client.close();
   });
 
-  test("items are answered one by one", async () => {
-    const scene = new Scene();
-    await scene.granted("busy");
+  test("each item gets its own decision or error", async () => {
+    const harness = new Harness();
+    await harness.claimGrant("busy");
     const [good, busy, bad, text] = await Promise.all([
-      scene.client.claim(event("good")),
-      scene.client.claim(event("busy")),
-      thrown(scene.client.claim(event(""))),
-      thrown(scene.client.claim(event("\udc00"))),
+      harness.client.claim(event("good")),
+      harness.client.claim(event("busy")),
+      errorFrom(harness.client.claim(event(""))),
+      errorFrom(harness.client.claim(event("\udc00"))),
     ]);
     expect([good.decision, busy.decision]).toEqual(["GRANTED", "IN_PROGRESS"]);
     expect(bad).toMatchObject({ kind: "INVALID", field: "items[2].event_id" });
     expect(text).toMatchObject({ kind: "INVALID", field: "event_id" });
-    await scene.client.close();
+    await harness.client.close();
   });
 
-  test("one item cannot spoil the others", async () => {
-    const scene = new Scene();
-    const grant = await scene.granted("e");
-    // What JavaScript's callers may say.
-    const wrong = (change: object): ProtectedGrant => ({ ...grant, ...change });
+  test("an item with a wrong type fails locally, without affecting the others", async () => {
+    const harness = new Harness();
+    const grant = await harness.claimGrant("e");
+    // Plain JavaScript can pass these.
+    const grantWith = (change: object): ProtectedGrant => ({ ...grant, ...change });
     const value = "5" as unknown as Uint8Array;
-    const spoiled = await Promise.all([
-      thrown(scene.client.complete(wrong({ fence: 1 }))),
-      thrown(scene.client.complete(wrong({ fence: 2n ** 63n }))),
-      thrown(scene.client.complete(wrong({ fence: "1.5" }))),
-      thrown(scene.client.complete(wrong({ eventId: 7 }))),
-      thrown(scene.client.complete(grant, { body: 5 as unknown as string })),
-      thrown(scene.client.complete(grant, { metadata: { a: 1 as unknown as string } })),
-      thrown(scene.client.claim({ ...event("f"), digests: [{ scheme: "raw/v1", value }] })),
-      thrown(scene.client.complete(grant, { body: new Uint16Array([256]) as unknown as Uint8Array })),
-      thrown(scene.client.complete(grant, { body: new DataView(new ArrayBuffer(1)) as unknown as Uint8Array })),
-      thrown(scene.client.claim({ ...event("f"), time: new Date(NaN) })),
-      thrown(scene.client.claim(event("f"), { leaseMs: NaN })),
-      scene.client.claim(event("g"), { leaseMs: 1000.3, waitMs: 0 }),
-      scene.client.extend(grant, { leaseMs: 60_000.7 }),
-      scene.client.complete(grant, { body: "done" }),
+    const outcomes = await Promise.all([
+      errorFrom(harness.client.complete(grantWith({ fence: 1 }))),
+      errorFrom(harness.client.complete(grantWith({ fence: 2n ** 63n }))),
+      errorFrom(harness.client.complete(grantWith({ fence: "1.5" }))),
+      errorFrom(harness.client.complete(grantWith({ eventId: 7 }))),
+      errorFrom(harness.client.complete(grant, { body: 5 as unknown as string })),
+      errorFrom(harness.client.complete(grant, { metadata: { a: 1 as unknown as string } })),
+      errorFrom(harness.client.claim({ ...event("f"), digests: [{ scheme: "raw/v1", value }] })),
+      errorFrom(harness.client.complete(grant, { body: new Uint16Array([256]) as unknown as Uint8Array })),
+      errorFrom(harness.client.complete(grant, { body: new DataView(new ArrayBuffer(1)) as unknown as Uint8Array })),
+      errorFrom(harness.client.claim({ ...event("f"), time: new Date(NaN) })),
+      errorFrom(harness.client.claim(event("f"), { leaseMs: NaN })),
+      harness.client.claim(event("g"), { leaseMs: 1000.3, waitMs: 0 }),
+      harness.client.extend(grant, { leaseMs: 60_000.7 }),
+      harness.client.complete(grant, { body: "done" }),
     ]);
     const fields = ["fence", "fence", "fence", "event_id", "completion.result", "completion.metadata", "digests.value"]
       .concat("completion.result", "completion.result", "event_time", "lease");
-    expect(spoiled.slice(0, 11)).toEqual(fields.map((field) => like({ kind: "INVALID", field, notApplied: true })));
-    expect(scene.state("e")).toBe("COMPLETED");
-    await scene.client.close();
+    expect(outcomes.slice(0, 11)).toEqual(fields.map((field) => errorWith({ kind: "INVALID", field, notApplied: true })));
+    expect(harness.state("e")).toBe("COMPLETED");
+    await harness.client.close();
   });
 
-  test("what is changed after the call is not sent", async () => {
-    const scene = new Scene({ batching: { senders: 1 } });
-    const go = held(scene);
-    void scene.client.claim(event("first"));
-    await settle();
+  test("mutating the arguments after the call does not change what is sent", async () => {
+    const harness = new Harness({ batching: { senders: 1 } });
+    const unblock = blockRequests(harness);
+    void harness.client.claim(event("first"));
+    await flushPending();
     const value = new Uint8Array([1]);
     const changing = { consumer: "billing", id: "e", digests: [{ scheme: "raw/v1", value }] };
     const body = new Uint8Array([1]);
-    const claim = scene.client.record(changing, { body });
+    const claim = harness.client.record(changing, { body });
     changing.id = "other";
     value[0] = 2;
     body[0] = 2;
-    go();
+    unblock();
     await claim;
-    const again = await scene.client.claim({ ...event("e"), digests: [{ scheme: "raw/v1", value: new Uint8Array([1]) }] });
+    const again = await harness.client.claim({ ...event("e"), digests: [{ scheme: "raw/v1", value: new Uint8Array([1]) }] });
     expect(again).toMatchObject({ decision: "DUPLICATE", stored: { body: new Uint8Array([1]) } });
-    await scene.client.close();
+    await harness.client.close();
   });
 
   test.each([
     { name: "queued", sent: false, mine: false, notApplied: true, state: "ABSENT" },
     { name: "sent", sent: true, mine: false, notApplied: false, state: "RELEASED" },
     { name: "sent with the caller's attempt ID", sent: true, mine: true, notApplied: false, state: "IN_PROGRESS" },
-  ])("a caller leaves at once: $name", async ({ sent, mine, notApplied, state }) => {
-    const scene = new Scene({ batching: { senders: 1 } });
-    const go = held(scene);
-    const other = sent ? undefined : scene.client.claim(event("other"));
-    await settle();
-    const caller = new AbortController();
-    const left = thrown(scene.client.claim(event("e"), { signal: caller.signal, ...(mine && { attemptId: own }) }));
-    await settle();
-    caller.abort("gone");
-    expect(await left).toMatchObject({ kind: "CANCELED", notApplied, cause: "gone" });
-    go();
-    await other;
-    await scene.client.close(); // waits for senders of callers that left
-    expect(scene.state("e")).toBe(state);
+  ])(
+    "an abort returns immediately, and releases a grant unless the caller chose the attempt ID: $name",
+    async ({ sent, mine, notApplied, state }) => {
+      const harness = new Harness({ batching: { senders: 1 } });
+      const unblock = blockRequests(harness);
+      const other = sent ? undefined : harness.client.claim(event("other"));
+      await flushPending();
+      const caller = new AbortController();
+      const aborted = errorFrom(
+        harness.client.claim(event("e"), { signal: caller.signal, ...(mine && { attemptId: callerAttemptId }) }),
+      );
+      await flushPending();
+      caller.abort("gone");
+      expect(await aborted).toMatchObject({ kind: "CANCELED", notApplied, cause: "gone" });
+      unblock();
+      await other;
+      await harness.client.close(); // waits for the aborted call's request
+      expect(harness.state("e")).toBe(state);
+    },
+  );
+
+  test("a timeout in flight has an unknown outcome, and an already aborted call is not applied", async () => {
+    const harness = new Harness();
+    harness.beforeRequest = (r) => r.hang();
+    expect(await errorFrom(harness.client.claim(event("e"), { timeoutMs: 700 }))).toMatchObject({
+      kind: "UNAVAILABLE", notApplied: false,
+    });
+    expect(await errorFrom(harness.client.claim(event("e"), { signal: AbortSignal.abort(1) }))).toMatchObject({
+      kind: "CANCELED", notApplied: true,
+    });
+    await runTimersUntil(harness.client.close());
   });
 
-  test("the time of a call bounds all of it, and leaves the question open", async () => {
-    const scene = new Scene();
-    scene.before = (r) => r.hang();
-    expect(await thrown(scene.client.claim(event("e"), { timeoutMs: 700 }))).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
-    expect(await thrown(scene.client.claim(event("e"), { signal: AbortSignal.abort(1) }))).toMatchObject({ kind: "CANCELED", notApplied: true });
-    await ended(scene.client.close());
-  });
-
-  test("the queue is bounded", async () => {
-    const scene = new Scene();
-    const config = configOf({ transport: scene.server.transport, batching: { senders: 1 } });
-    const core = new CallRunner(config, connectRPC(scene.server.transport, ""), new RetryBudget(2000, 0), new Breaker());
-    const batcher = new Batcher<number, object, object>(core, { op: "complete", send: () => new Promise(() => undefined), read: (_, { reply }) => reply });
+  test("a full queue rejects a call as OVERLOADED", async () => {
+    const harness = new Harness();
+    const config = configOf({ transport: harness.server.transport, batching: { senders: 1 } });
+    const runner = new CallRunner(config, connectRPC(harness.server.transport, ""), new RetryBudget(2000, 0), new Breaker());
+    const batcher = new Batcher<number, object, object>(
+      runner, { op: "complete", send: () => new Promise(() => undefined), read: (_, { reply }) => reply },
+    );
     void batcher.do(unbounded, 0, 1);
-    await settle(); // it is sent, and never answered
+    await flushPending(); // it occupies the only sender forever
     for (let n = 0; n < 1 << 16; n++) void batcher.do(unbounded, n, 1);
     const one = await batcher.do(unbounded, 0, 1);
     expect(one).toMatchObject({ kind: "OVERLOADED", notApplied: true, detail: "the client's queue is full" });
   });
 
-  test("estimates are never below the encoded size, and not far above the longest", async () => {
+  test("a claim's size estimate is at least its encoded size, and not far above it", async () => {
     const id = "é🎉\u0800".repeat(100);
     const digests = Array.from({ length: 8 }, (_, n) => ({ scheme: `s${n}`.padEnd(64, "ü"), value: new Uint8Array(64) }));
     const e = { consumer: "c".repeat(128), id, digests, time: new Date() };
@@ -193,152 +206,160 @@ describe("batches", () => {
 });
 
 describe("resends", () => {
-  test("a lost reply is asked for again with the same attempt ID", async () => {
-    const scene = new Scene();
-    scene.after = failing(2, () => unavailable(false));
-    const grant = await ended(scene.granted("e"));
-    expect(scene.attempts).toEqual([grant.attemptId, grant.attemptId, grant.attemptId]);
+  test("a claim whose response is lost is resent with the same attempt ID", async () => {
+    const harness = new Harness();
+    harness.afterRequest = failTimes(2, () => unavailable(false));
+    const grant = await runTimersUntil(harness.claimGrant("e"));
+    expect(harness.attemptIds).toEqual([grant.attemptId, grant.attemptId, grant.attemptId]);
     expect(grant.attempt).toBe(1);
-    await scene.client.close();
+    await harness.client.close();
   });
 
   test("a record whose body is too large is sent again with the same attempt ID", async () => {
-    const scene = new Scene();
+    const harness = new Harness();
     const body = new Uint8Array(300 << 10);
-    const claim = scene.client.record(event("e"), { body });
-    body.fill(1); // by the time that it is known to be too large
+    const claim = harness.client.record(event("e"), { body });
+    body.fill(1); // before the client learns that it is too large
     expect(await claim).toMatchObject({ decision: "GRANTED" });
-    expect(new Set(scene.attempts).size).toBe(1);
-    const sent = scene.claims.at(-1)?.record;
+    expect(new Set(harness.attemptIds).size).toBe(1);
+    const sent = harness.claims.at(-1)?.record;
     expect(sent).toMatchObject({ resultOmitted: pb.ResultOmitted.TOO_LARGE });
     expect(sent?.resultSha256).toEqual(new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(300 << 10))));
-    await scene.client.close();
+    await harness.client.close();
   });
 
-  test("a try that hangs is given up, and the call goes on", async () => {
-    const scene = new Scene();
+  test("a try that hangs times out after 5 s, and the next one succeeds", async () => {
+    const harness = new Harness();
     let first = true;
-    scene.before = (r) => {
+    harness.beforeRequest = (r) => {
       if (!first) return;
       first = false;
       return r.hang();
     };
-    const began = Date.now();
-    await ended(scene.granted("e"));
-    expect(Date.now() - began).toBeGreaterThanOrEqual(5000);
-    expect(Date.now() - began).toBeLessThan(5200);
-    await scene.client.close();
+    const start = Date.now();
+    await runTimersUntil(harness.claimGrant("e"));
+    expect(Date.now() - start).toBeGreaterThanOrEqual(5000);
+    expect(Date.now() - start).toBeLessThan(5200);
+    await harness.client.close();
   });
 
   test.each([
-    ["claim", (s: Scene) => s.client.claim(event("e"))],
-    ["lookup", (s: Scene) => s.client.lookup("billing", "e")],
-    ["lone claim", (s: Scene) => s.client.claim(event("e"), { waitMs: 1 })],
+    ["claim", (harness: Harness) => harness.client.claim(event("e"))],
+    ["lookup", (harness: Harness) => harness.client.lookup("billing", "e")],
+    ["unbatched claim", (harness: Harness) => harness.client.claim(event("e"), { waitMs: 1 })],
   ])("tries are bounded: %s", async (name, call) => {
-    const scene = new Scene({ retry: { tries: 4 } });
-    scene.before = () => { throw unavailable(true); };
-    const error = await thrown(call(scene));
+    const harness = new Harness({ retry: { tries: 4 } });
+    harness.beforeRequest = () => { throw unavailable(true); };
+    const error = await errorFrom(call(harness));
     expect(error).toMatchObject({ kind: "UNAVAILABLE", reason: "STORE_UNAVAILABLE", notApplied: true, requestId: "req-1" });
-    expect(scene.requests.length).toBe(4);
+    expect(harness.requests.length).toBe(4);
     if (name !== "lookup") expect(error.onUnavailable).toBe("FAIL_CLOSED");
-    await ended(scene.client.close());
+    await runTimersUntil(harness.client.close());
   });
 
-  test("the back-off is a share of what doubles, up to its bound", async () => {
+  test("the backoff is a random fraction of a delay that doubles up to its limit", async () => {
     vi.spyOn(Math, "random").mockReturnValue(0.5);
-    const scene = new Scene({ retry: { tries: 5, delayMinMs: 1000, delayMaxMs: 3000 } });
-    const at: number[] = [];
-    scene.before = () => {
-      at.push(Date.now());
+    const harness = new Harness({ retry: { tries: 5, delayMinMs: 1000, delayMaxMs: 3000 } });
+    const sentAtMs: number[] = [];
+    harness.beforeRequest = () => {
+      sentAtMs.push(Date.now());
       throw unavailable(true);
     };
-    await thrown(scene.client.claim(event("e")));
-    expect(at.slice(1).map((ms, n) => ms - (at[n] ?? 0))).toEqual([500, 1000, 1500, 1500]);
-    await scene.client.close();
+    await errorFrom(harness.client.claim(event("e")));
+    expect(sentAtMs.slice(1).map((ms, n) => ms - (sentAtMs[n] ?? 0))).toEqual([500, 1000, 1500, 1500]);
+    await harness.client.close();
   });
 
-  test("what the server asks for is waited for, and more than a call's patience is not", async () => {
+  test("the server's retry delay is honored, but one above delayMaxMs fails the call", async () => {
     vi.spyOn(Math, "random").mockReturnValue(0);
-    const scene = new Scene();
-    scene.before = failing(1, () => refusal(Reason.OVERLOADED, { retryAfter: { $typeName: "google.protobuf.Duration", seconds: 1n, nanos: 1 } }));
-    const began = Date.now();
-    await ended(scene.granted("e"));
-    expect(Date.now() - began).toBeGreaterThanOrEqual(1000);
-    scene.before = () => { throw refusal(Reason.OVERLOADED, { retryAfter: { $typeName: "google.protobuf.Duration", seconds: 5n, nanos: 0 } }); };
-    const sent = scene.requests.length;
-    expect(await thrown(scene.client.claim(event("f")))).toMatchObject({ kind: "OVERLOADED", retryAfterMs: 5000 });
-    expect(scene.requests.length).toBe(sent + 1);
-    await scene.client.close();
+    const harness = new Harness();
+    harness.beforeRequest = failTimes(
+      1, () => serverError(Reason.OVERLOADED, { retryAfter: { $typeName: "google.protobuf.Duration", seconds: 1n, nanos: 1 } }),
+    );
+    const start = Date.now();
+    await runTimersUntil(harness.claimGrant("e"));
+    expect(Date.now() - start).toBeGreaterThanOrEqual(1000);
+    harness.beforeRequest = () => {
+      throw serverError(Reason.OVERLOADED, { retryAfter: { $typeName: "google.protobuf.Duration", seconds: 5n, nanos: 0 } });
+    };
+    const sent = harness.requests.length;
+    expect(await errorFrom(harness.client.claim(event("f")))).toMatchObject({ kind: "OVERLOADED", retryAfterMs: 5000 });
+    expect(harness.requests.length).toBe(sent + 1);
+    await harness.client.close();
   });
 
   test("a request times out after five seconds by default", async () => {
-    const scene = new Scene();
-    await scene.client.claim(event("e"));
-    expect(scene.requests[0]?.timeoutMs).toBe(5000);
-    await scene.client.close();
+    const harness = new Harness();
+    await harness.client.claim(event("e"));
+    expect(harness.requests[0]?.timeoutMs).toBe(5000);
+    await harness.client.close();
   });
 
-  test("nobody sleeps longer than the call may last", async () => {
+  test("a call fails immediately if its backoff would exceed its timeout", async () => {
     vi.spyOn(Math, "random").mockReturnValue(0.9);
-    const scene = new Scene({ retry: { delayMinMs: 2000, delayMaxMs: 2000 } });
-    scene.before = () => { throw unavailable(true); };
-    const began = Date.now();
-    expect(await thrown(scene.client.claim(event("e"), { timeoutMs: 1000 }))).toMatchObject({ kind: "UNAVAILABLE", notApplied: true });
-    expect(Date.now() - began).toBeLessThan(100);
-    await scene.client.close();
+    const harness = new Harness({ retry: { delayMinMs: 2000, delayMaxMs: 2000 } });
+    harness.beforeRequest = () => { throw unavailable(true); };
+    const start = Date.now();
+    expect(await errorFrom(harness.client.claim(event("e"), { timeoutMs: 1000 }))).toMatchObject({
+      kind: "UNAVAILABLE", notApplied: true,
+    });
+    expect(Date.now() - start).toBeLessThan(100);
+    await harness.client.close();
   });
 
-  test("one unknown send makes the call unknown until it is answered", async () => {
-    const scene = new Scene();
+  test("one try with an unknown outcome makes the call's outcome unknown, despite later errors", async () => {
+    const harness = new Harness();
     let sends = 0;
-    scene.before = () => { throw unavailable(++sends > 1); };
-    expect(await thrown(scene.client.claim(event("e")))).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
+    harness.beforeRequest = () => { throw unavailable(++sends > 1); };
+    expect(await errorFrom(harness.client.claim(event("e")))).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
     sends = 0;
-    scene.before = () => { throw ++sends === 1 ? unavailable(false) : refusal(Reason.PERMISSION_DENIED, { notApplied: true }); };
-    expect(await thrown(scene.client.claim(event("f")))).toMatchObject({ kind: "PERMISSION_DENIED", outcomeUnknown: true });
-    await scene.client.close();
+    harness.beforeRequest = () => {
+      throw ++sends === 1 ? unavailable(false) : serverError(Reason.PERMISSION_DENIED, { notApplied: true });
+    };
+    expect(await errorFrom(harness.client.claim(event("f")))).toMatchObject({ kind: "PERMISSION_DENIED", outcomeUnknown: true });
+    await harness.client.close();
   });
 
-  test("a caller that leaves while it backs off leaves no timer behind close", async () => {
-    const scene = new Scene({ retry: { delayMinMs: 60_000, delayMaxMs: 60_000 } });
-    scene.before = () => { throw unavailable(true); };
+  test("an abort during backoff leaves no timer after close", async () => {
+    const harness = new Harness({ retry: { delayMinMs: 60_000, delayMaxMs: 60_000 } });
+    harness.beforeRequest = () => { throw unavailable(true); };
     const caller = new AbortController();
-    const left = thrown(scene.client.claim(event("e"), { signal: caller.signal }));
-    await settle();
+    const aborted = errorFrom(harness.client.claim(event("e"), { signal: caller.signal }));
+    await flushPending();
     expect(vi.getTimerCount()).toBeGreaterThan(0);
     caller.abort();
-    expect(await left).toMatchObject({ kind: "CANCELED" });
-    await scene.client.close();
+    expect(await aborted).toMatchObject({ kind: "CANCELED" });
+    await harness.client.close();
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("a caller that leaves while it backs off is told so, and what is known", async () => {
+  test("an abort during backoff is CANCELED, and keeps the last try's reason and unknown outcome", async () => {
     vi.spyOn(Math, "random").mockReturnValue(0.9);
-    const scene = new Scene({ retry: { delayMinMs: 2000 } });
-    scene.before = () => { throw unavailable(false); };
+    const harness = new Harness({ retry: { delayMinMs: 2000 } });
+    harness.beforeRequest = () => { throw unavailable(false); };
     const caller = new AbortController();
-    const left = thrown(scene.client.claim(event("e"), { signal: caller.signal }));
-    await settle();
+    const aborted = errorFrom(harness.client.claim(event("e"), { signal: caller.signal }));
+    await flushPending();
     caller.abort("gone");
-    expect(await left).toMatchObject({ kind: "CANCELED", cause: "gone", outcomeUnknown: true, reason: "STORE_UNAVAILABLE" });
-    expect(scene.requests.length).toBe(1);
-    await scene.client.close();
+    expect(await aborted).toMatchObject({ kind: "CANCELED", cause: "gone", outcomeUnknown: true, reason: "STORE_UNAVAILABLE" });
+    expect(harness.requests.length).toBe(1);
+    await harness.client.close();
   });
 
-  test("resends have a budget, which successes fill", async () => {
-    const scene = new Scene({ batching: { itemsMax: 1, senders: 64 }, failurePolicy: "FAIL_CLOSED" });
-    scene.before = () => { throw unavailable(true); };
-    await ended(Promise.all(Array.from({ length: 40 }, (_, n) => thrown(scene.client.claim(event(String(n)))))));
-    expect(scene.count("BatchClaim")).toBe(50);
-    await scene.client.close();
+  test("the retry budget allows 10 resends for 40 failing claims", async () => {
+    const harness = new Harness({ batching: { itemsMax: 1, senders: 64 }, failurePolicy: "FAIL_CLOSED" });
+    harness.beforeRequest = () => { throw unavailable(true); };
+    await runTimersUntil(Promise.all(Array.from({ length: 40 }, (_, n) => errorFrom(harness.client.claim(event(String(n)))))));
+    expect(harness.requestCount("BatchClaim")).toBe(50);
+    await harness.client.close();
   });
 
-  test("those that failed together meet again", async () => {
-    const scene = new Scene();
-    scene.before = failing(1, () => unavailable(true));
-    await ended(Promise.all(Array.from({ length: 8 }, (_, n) => scene.client.claim(event(String(n))))));
-    expect(sizes(scene)).toEqual([8, 8]);
-    await scene.client.close();
+  test("items that failed in one batch are resent in one batch", async () => {
+    const harness = new Harness();
+    harness.beforeRequest = failTimes(1, () => unavailable(true));
+    await runTimersUntil(Promise.all(Array.from({ length: 8 }, (_, n) => harness.client.claim(event(String(n))))));
+    expect(batchSizes(harness)).toEqual([8, 8]);
+    await harness.client.close();
   });
 
   test.each([
@@ -351,16 +372,16 @@ describe("resends", () => {
     ["DEADLINE_EXCEEDED", "UNAVAILABLE", true], ["CANCELED", "UNAVAILABLE", true], ["CLOCK_SUSPECT", "UNAVAILABLE", false],
     ["RESTORED", "UNAVAILABLE", false], ["STORE_FULL", "UNAVAILABLE", false], ["OVERLOADED", "OVERLOADED", true],
     ["INTERNAL", "INTERNAL", false],
-  ] as const)("the reason %s means %s", async (reason, kind, again) => {
-    const scene = new Scene({ retry: { tries: 2 } });
-    scene.before = () => { throw refusal(Reason[reason], {}, Code.Unknown); };
-    expect(await thrown(scene.client.lookup("billing", "e"))).toMatchObject({ kind, reason, detail: "told by the server" });
-    expect(scene.requests.length).toBe(again ? 2 : 1);
-    await scene.client.close();
+  ] as const)("the reason %s maps to the kind %s, and is retried only if transient", async (reason, kind, again) => {
+    const harness = new Harness({ retry: { tries: 2 } });
+    harness.beforeRequest = () => { throw serverError(Reason[reason], {}, Code.Unknown); };
+    expect(await errorFrom(harness.client.lookup("billing", "e"))).toMatchObject({ kind, reason, detail: "told by the server" });
+    expect(harness.requests.length).toBe(again ? 2 : 1);
+    await harness.client.close();
   });
 
-  test("every reason of the contract has a meaning here", () => {
-    // As many as the rows above, and UNSPECIFIED.
+  test("the table above covers every reason", () => {
+    // The rows above, plus UNSPECIFIED.
     expect(Object.values(Reason).filter((r) => typeof r === "number").length).toBe(23);
   });
 
@@ -370,120 +391,128 @@ describe("resends", () => {
     [Code.PermissionDenied, "PERMISSION_DENIED", false], [Code.InvalidArgument, "INVALID", false], [Code.FailedPrecondition, "INVALID", false],
     [Code.OutOfRange, "INVALID", false], [Code.Internal, "INTERNAL", false], [Code.DataLoss, "INTERNAL", false], [Code.Unknown, "REPLY", false],
     [Code.Unimplemented, "REPLY", false], [Code.NotFound, "REPLY", false], [Code.AlreadyExists, "REPLY", false],
-  ] as const)("an error without a reason means its code: %s", async (code, kind, again) => {
-    const scene = new Scene({ retry: { tries: 2 } });
-    scene.before = () => { throw new ConnectError("from a proxy", code); };
-    expect(await thrown(scene.client.lookup("billing", "e"))).toMatchObject({ kind, reason: "", notApplied: false });
-    expect(scene.requests.length).toBe(again ? 2 : 1);
-    await scene.client.close();
+  ] as const)("an error without a reason is classified by its code: %s", async (code, kind, again) => {
+    const harness = new Harness({ retry: { tries: 2 } });
+    harness.beforeRequest = () => { throw new ConnectError("from a proxy", code); };
+    expect(await errorFrom(harness.client.lookup("billing", "e"))).toMatchObject({ kind, reason: "", notApplied: false });
+    expect(harness.requests.length).toBe(again ? 2 : 1);
+    await harness.client.close();
   });
 });
 
-describe("lone claims", () => {
-  test("what was waited for uses none of the lease up, and is believed within reason", async () => {
-    const scene = new Scene();
+describe("unbatched claims", () => {
+  test("the server's reported wait moves the lease deadline, by at most the elapsed time", async () => {
+    const harness = new Harness();
     const sentAt = leaseClock();
     let waited = { seconds: 7n, nanos: 0 };
-    scene.after = async () => { await vi.advanceTimersByTimeAsync(8000); };
-    scene.edit = (reply) => // alone
+    harness.afterRequest = async () => { await vi.advanceTimersByTimeAsync(8000); };
+    harness.editReply = (reply) => // an unbatched response
       Object.assign((reply as pb.ClaimResponse).grant!, { waited, leaseRemaining: { seconds: 30n, nanos: 0 } });
-    const grant = await scene.granted("e", { waitMs: 10_000 });
+    const grant = await harness.claimGrant("e", { waitMs: 10_000 });
     expect(grant.leaseUntilMs - sentAt).toBeCloseTo(37_000, -1);
-    for (const [seconds, most] of [[3600n, 8000], [-5n, 0]] as const) {
+    for (const [seconds, creditedMs] of [[3600n, 8000], [-5n, 0]] as const) {
       waited = { seconds, nanos: 0 };
       const again = leaseClock();
-      const g = await scene.granted(`f${seconds}`, { waitMs: 10_000 });
-      expect(g.leaseUntilMs - again).toBeCloseTo(30_000 + most, -1);
+      const g = await harness.claimGrant(`f${seconds}`, { waitMs: 10_000 });
+      expect(g.leaseUntilMs - again).toBeCloseTo(30_000 + creditedMs, -1);
     }
-    scene.edit = () => undefined;
-    await scene.client.close();
+    harness.editReply = () => undefined;
+    await harness.client.close();
   });
 
   test.each([
     { name: "lost", own: false, older: false, state: "RELEASED" },
     { name: "lost by an older server", own: false, older: true, state: "RELEASED" },
     { name: "lost, with the caller's attempt ID", own: true, older: false, state: "IN_PROGRESS" },
-  ])("a grant without a caller is given back: $name", async ({ own: mine, older, state }) => {
-    const scene = new Scene({ retry: { tries: 1 } });
-    if (older) scene.reconcile = () => { throw refusal(Reason.INVALID_FIELD); };
-    scene.after = (r) => { if (r.name === "Claim") throw unavailable(false); };
-    const error = await thrown(scene.client.claim(event("e"), { waitMs: 1000, ...(mine && { attemptId: own }) }));
-    expect(error).toMatchObject({ kind: "UNAVAILABLE", outcomeUnknown: true });
-    await ended(scene.client.close());
-    expect(scene.state("e")).toBe(state);
-    expect(scene.claims).toHaveLength(older ? 2 : 1);
-    if (!older) return;
-    expect(scene.claims.at(-1)?.onUnavailable).toBe(pb.OnUnavailable.FAIL_CLOSED); // nobody will run
-    expect(scene.claims.at(-1)?.wait).toBeUndefined();
-  });
+  ])(
+    "a grant whose response is lost is released, unless the caller chose the attempt ID: $name",
+    async ({ own: mine, older, state }) => {
+      const harness = new Harness({ retry: { tries: 1 } });
+      if (older) harness.beforeReconcile = () => { throw serverError(Reason.INVALID_FIELD); };
+      harness.afterRequest = (r) => { if (r.name === "Claim") throw unavailable(false); };
+      const error = await errorFrom(
+        harness.client.claim(event("e"), { waitMs: 1000, ...(mine && { attemptId: callerAttemptId }) }),
+      );
+      expect(error).toMatchObject({ kind: "UNAVAILABLE", outcomeUnknown: true });
+      await runTimersUntil(harness.client.close());
+      expect(harness.state("e")).toBe(state);
+      expect(harness.claims).toHaveLength(older ? 2 : 1);
+      if (!older) return;
+      // The claim that finds the grant runs no handler.
+      expect(harness.claims.at(-1)?.onUnavailable).toBe(pb.OnUnavailable.FAIL_CLOSED);
+      expect(harness.claims.at(-1)?.wait).toBeUndefined();
+    },
+  );
 
-  test("a body that did not fit into a common reply is fetched", async () => {
-    const scene = new Scene();
+  test("a body that was omitted from a batch response is fetched separately", async () => {
+    const harness = new Harness();
     const bodies = [1, 2, 3].map((n) => new Uint8Array(250 << 10).fill(n));
-    await Promise.all(bodies.map((body, n) => scene.client.record(event(String(n)), { body })));
-    scene.edit = (reply, name) => {
+    await Promise.all(bodies.map((body, n) => harness.client.record(event(String(n)), { body })));
+    harness.editReply = (reply, name) => {
       if (name !== "BatchClaim") return;
-      for (const { result } of (reply as pb.BatchClaimResponse).results) { // of that name
+      for (const { result } of (reply as pb.BatchClaimResponse).results) {
         if (result.case === "claim") Object.assign(result.value.result!, { result: new Uint8Array(), resultOmitted: pb.ResultOmitted.BATCH_BUDGET });
       }
     };
-    const all = await Promise.all(bodies.map((_, n) => scene.client.claim(event(String(n)))));
+    const all = await Promise.all(bodies.map((_, n) => harness.client.claim(event(String(n)))));
     expect(all.map((c) => c.decision === "DUPLICATE" && [c.stored.omitted, c.stored.body[0]])).toEqual([["NONE", 1], ["NONE", 2], ["NONE", 3]]);
-    scene.before = (r) => { if (r.name === "Claim") throw refusal(Reason.PERMISSION_DENIED, { notApplied: true }); };
-    expect(await scene.client.claim(event("0"))).toMatchObject({ decision: "DUPLICATE", stored: { omitted: "BATCH_BUDGET" } });
-    expect(scene.warned).toEqual(["warifu: cannot fetch a stored result"]);
-    scene.before = (r) => { if (r.name === "Claim") scene.server.forget("billing", "0"); };
-    expect(await scene.client.claim(event("0"))).toMatchObject({ decision: "GRANTED" });
-    await scene.client.close();
+    harness.beforeRequest = (r) => { if (r.name === "Claim") throw serverError(Reason.PERMISSION_DENIED, { notApplied: true }); };
+    expect(await harness.client.claim(event("0"))).toMatchObject({ decision: "DUPLICATE", stored: { omitted: "BATCH_BUDGET" } });
+    expect(harness.warnings).toEqual(["warifu: cannot fetch a stored result"]);
+    harness.beforeRequest = (r) => { if (r.name === "Claim") harness.server.forget("billing", "0"); };
+    expect(await harness.client.claim(event("0"))).toMatchObject({ decision: "GRANTED" });
+    await harness.client.close();
   });
 
-  test("a wait that no timer takes is refused by the server and not cut short", async () => {
-    const scene = new Scene();
-    expect(await thrown(scene.client.claim(event("e"), { waitMs: 2 ** 40 }))).toMatchObject({ kind: "INVALID", field: "wait" });
-    expect(scene.requests[0]?.timeoutMs).toBe(2 ** 31 - 1);
-    await scene.client.close();
+  test("a wait beyond the longest timer reaches the server, which rejects it", async () => {
+    const harness = new Harness();
+    expect(await errorFrom(harness.client.claim(event("e"), { waitMs: 2 ** 40 }))).toMatchObject({
+      kind: "INVALID", field: "wait",
+    });
+    expect(harness.requests[0]?.timeoutMs).toBe(2 ** 31 - 1);
+    await harness.client.close();
   });
 });
 
 describe("hedging", () => {
-  test("a read is asked for once more, and the other request is ended", async () => {
-    const scene = new Scene({ hedgingMs: 100 });
+  test("a slow lookup is sent again, and the losing request is canceled", async () => {
+    const harness = new Harness({ hedgingMs: 100 });
     let n = 0;
-    scene.before = (r) => (++n === 1 ? r.hang() : undefined);
-    const began = Date.now();
-    expect(await ended(scene.client.lookup("billing", "e"))).toMatchObject({ state: "ABSENT" });
-    expect(Date.now() - began).toBeLessThan(200);
-    expect(scene.requests.map((r) => r.signal?.aborted)).toEqual([true, true]);
-    await scene.client.close();
+    harness.beforeRequest = (r) => (++n === 1 ? r.hang() : undefined);
+    const start = Date.now();
+    expect(await runTimersUntil(harness.client.lookup("billing", "e"))).toMatchObject({ state: "ABSENT" });
+    expect(Date.now() - start).toBeLessThan(200);
+    expect(harness.requests.map((r) => r.signal?.aborted)).toEqual([true, true]);
+    await harness.client.close();
   });
 
   test.each([
-    ["an answer in time", 0, 1],
-    ["a failure in time", 1, 1],
-  ])("%s is not asked for again", async (_, failures, sends) => {
-    const scene = new Scene({ hedgingMs: 100, retry: { tries: 1 } });
-    scene.before = failing(failures, () => refusal(Reason.PERMISSION_DENIED));
-    const result = await ended(scene.client.lookup("billing", "e").catch(() => "failed"));
+    ["a success", 0, 1],
+    ["a failure", 1, 1],
+  ])("%s before the hedging delay is not hedged", async (_, failures, sends) => {
+    const harness = new Harness({ hedgingMs: 100, retry: { tries: 1 } });
+    harness.beforeRequest = failTimes(failures, () => serverError(Reason.PERMISSION_DENIED));
+    const result = await runTimersUntil(harness.client.lookup("billing", "e").catch(() => "failed"));
     expect(result === "failed").toBe(failures > 0);
     await vi.advanceTimersByTimeAsync(1000);
-    expect(scene.requests.length).toBe(sends);
-    await scene.client.close();
+    expect(harness.requests.length).toBe(sends);
+    await harness.client.close();
   });
 
-  test("where both fail that is the failure, and a caller that leaves ends both", async () => {
-    const scene = new Scene({ hedgingMs: 100, retry: { tries: 1 } });
-    scene.before = async () => {
+  test("the call fails if both requests fail, and an abort cancels both", async () => {
+    const harness = new Harness({ hedgingMs: 100, retry: { tries: 1 } });
+    harness.beforeRequest = async () => {
       await vi.advanceTimersByTimeAsync(150);
-      throw refusal(Reason.INTERNAL);
+      throw serverError(Reason.INTERNAL);
     };
-    expect(await thrown(scene.client.lookup("billing", "e"))).toMatchObject({ kind: "INTERNAL" });
-    scene.before = (r) => r.hang();
+    expect(await errorFrom(harness.client.lookup("billing", "e"))).toMatchObject({ kind: "INTERNAL" });
+    harness.beforeRequest = (r) => r.hang();
     const caller = new AbortController();
-    const left = thrown(scene.client.lookup("billing", "e", { signal: caller.signal }));
+    const aborted = errorFrom(harness.client.lookup("billing", "e", { signal: caller.signal }));
     await vi.advanceTimersByTimeAsync(150);
     caller.abort();
-    expect(await left).toMatchObject({ kind: "CANCELED" });
-    expect(scene.requests.slice(-2).every((r) => r.signal?.aborted)).toBe(true);
-    await scene.client.close();
+    expect(await aborted).toMatchObject({ kind: "CANCELED" });
+    expect(harness.requests.slice(-2).every((r) => r.signal?.aborted)).toBe(true);
+    await harness.client.close();
   });
 });

@@ -22,17 +22,17 @@ afterAll(async () => {
 });
 
 let events = 0;
-function fresh(): WarifuEvent {
+function newEvent(): WarifuEvent {
   return { consumer: "inventory", id: `order-${String(++events)}-é🎉` };
 }
 
-function refused(code: Partial<WarifuError>): unknown {
-  return expect.objectContaining(code);
+function errorWith(fields: Partial<WarifuError>): unknown {
+  return expect.objectContaining(fields);
 }
 
 describe("do", () => {
-  test("one effect and one replay", async () => {
-    const event = fresh();
+  test("runs the handler once, and replays its result", async () => {
+    const event = newEvent();
     let effects = 0;
     const handler: Handler = (grant) => {
       effects++;
@@ -53,7 +53,7 @@ describe("do", () => {
   });
 
   test("a rejection is replayed", async () => {
-    const event = fresh();
+    const event = newEvent();
     const first = await client.do(event, () => {
       throw reject({ body: "sold out" });
     });
@@ -65,8 +65,8 @@ describe("do", () => {
     expect(disposition(again).kind).toBe("ACK");
   });
 
-  test("what is retryable is given back at once", async () => {
-    const event = fresh();
+  test("a retryable error releases the claim immediately", async () => {
+    const event = newEvent();
     const fault = new Error("no stock today");
     const thrown = await client.do(event, () => { throw retryable(fault); }).catch((e: unknown) => e);
     expect(thrown).toMatchObject({ cause: fault });
@@ -75,8 +75,8 @@ describe("do", () => {
     expect(again).toMatchObject({ decision: "GRANTED", grant: { attempt: 2, takeover: "RELEASED" } });
   });
 
-  test("any other error leaves the lease", async () => {
-    const event = fresh();
+  test("any other error keeps the lease, so a redelivery is IN_PROGRESS", async () => {
+    const event = newEvent();
     const fault = new Error("broken half-way");
     await expect(client.do(event, () => { throw fault; })).rejects.toBe(fault);
     const again = await client.do(event, () => undefined);
@@ -105,7 +105,7 @@ describe("do", () => {
         return response;
       },
     });
-    const event = fresh();
+    const event = newEvent();
     const leaseMs = 120_000;
     const stepMs = 2000;
     const leaseEnd = async (): Promise<number> => Number((await worker.lookup(event.consumer, event.id)).leaseUntil);
@@ -123,7 +123,7 @@ describe("do", () => {
 });
 
 test("doJSON gives the value to every caller", async () => {
-  const event = fresh();
+  const event = newEvent();
   const first = await doJSON(client, event, () => ({ seat: "12A", price: 9007199254740991 }));
   const again = await doJSON(client, event, (): { seat: string; price: number } => { throw new Error("ran twice"); });
   expect(first).toMatchObject({ is: "VALUE", value: { seat: "12A", price: 9007199254740991 } });
@@ -131,11 +131,11 @@ test("doJSON gives the value to every caller", async () => {
 });
 
 describe("claim", () => {
-  test("in progress, then completed by its own attempt", async () => {
-    const event = fresh();
+  test("a grant blocks other attempts, can be extended, and completes idempotently", async () => {
+    const event = newEvent();
     const attemptId = crypto.randomUUID();
     const claim = await client.claim(event, { attemptId });
-    const grant = granted(claim);
+    const grant = grantOf(claim);
     expect(grant).toMatchObject({ attemptId, attempt: 1, takeover: "NONE", recorded: false });
     expect(grant.fence).toBeTypeOf("bigint");
     expect(await client.claim(event)).toMatchObject({ decision: "IN_PROGRESS", accepted: false });
@@ -150,40 +150,40 @@ describe("claim", () => {
   });
 
   test("fences grow, and the old attempt is stale", async () => {
-    const event = fresh();
-    const first = granted(await client.claim(event));
+    const event = newEvent();
+    const first = grantOf(await client.claim(event));
     await client.release(first);
-    const second = granted(await client.claim(event));
+    const second = grantOf(await client.claim(event));
     expect(second.fence > first.fence).toBe(true);
     await expect(client.complete(first)).rejects.toBeInstanceOf(WarifuError);
     await client.complete(second);
   });
 
   test("other content is a mismatch", async () => {
-    const event = fresh();
+    const event = newEvent();
     const digests = (n: number): WarifuEvent => ({ ...event, digests: [{ scheme: "raw/v1", value: new Uint8Array([n]) }] });
     await client.do(digests(1), () => undefined);
     expect(await client.claim(digests(2))).toMatchObject({ decision: "MISMATCH", accepted: false });
     expect(await client.claim(digests(1))).toMatchObject({ decision: "DUPLICATE" });
   });
 
-  test("an old event is too old", async () => {
-    const claim = await client.claim({ ...fresh(), time: new Date(Date.now() - 400 * 86_400_000) });
+  test("a 400-day-old event is TOO_OLD", async () => {
+    const claim = await client.claim({ ...newEvent(), time: new Date(Date.now() - 400 * 86_400_000) });
     expect(claim).toMatchObject({ decision: "TOO_OLD", accepted: false });
   });
 
-  test("record is one write", async () => {
-    const event = fresh();
+  test("record claims and completes in one call", async () => {
+    const event = newEvent();
     const claim = await client.record(event, { body: "x" });
     expect(claim).toMatchObject({ decision: "GRANTED", accepted: true, grant: { recorded: true, leaseUntilMs: 0 } });
     expect(await client.record(event, { body: "y" })).toMatchObject({ decision: "DUPLICATE", stored: { outcome: "SUCCEEDED" } });
   });
 
   test("hold keeps the lease until it is disposed of", async () => {
-    const event = fresh();
+    const event = newEvent();
     const claim = await client.claim(event, { leaseMs: 600_000 });
     {
-      await using lease = client.hold(granted(claim), { leaseMs: 600_000 });
+      await using lease = client.hold(grantOf(claim), { leaseMs: 600_000 });
       expect(lease.alive).toBe(true);
       await lease.complete({ body: "done" });
     }
@@ -191,33 +191,33 @@ describe("claim", () => {
   });
 
   test("waits for another attempt to end", async () => {
-    const event = fresh();
-    const grant = granted(await client.claim(event));
+    const event = newEvent();
+    const grant = grantOf(await client.claim(event));
     const waiting = client.claim(event, { waitMs: 20_000 });
     await client.complete(grant, { body: "there" });
     expect(await waiting).toMatchObject({ decision: "DUPLICATE" });
   });
 
-  test("a body over the limit is left out, with its digest", async () => {
-    const event = fresh();
+  test("a body over the limit is omitted as TOO_LARGE", async () => {
+    const event = newEvent();
     const body = new Uint8Array(300 << 10);
     const first = await client.do(event, () => ({ body }));
     expect(first).toMatchObject({ decision: "GRANTED", stored: { omitted: "TOO_LARGE" } });
     expect(await client.claim(event)).toMatchObject({ decision: "DUPLICATE", stored: { omitted: "TOO_LARGE" } });
   });
 
-  test("a thousand at once travel together", async () => {
-    const all = Array.from({ length: 1000 }, fresh);
-    const answers = await Promise.all(all.map((event) => client.claim(event)));
-    expect(answers.every((a) => a.decision === "GRANTED")).toBe(true);
-    await Promise.all(answers.map((a) => client.complete(granted(a))));
+  test("a thousand concurrent claims are all granted and completed", async () => {
+    const all = Array.from({ length: 1000 }, newEvent);
+    const claims = await Promise.all(all.map((event) => client.claim(event)));
+    expect(claims.every((a) => a.decision === "GRANTED")).toBe(true);
+    await Promise.all(claims.map((a) => client.complete(grantOf(a))));
   });
 });
 
-test("HTTP/2 in the clear", async () => {
+test("cleartext HTTP/2 works, and reconnects after a server restart", async () => {
   const transport = http2Transport({ url: server.url });
   const other = createClient({ transport, apiKey: server.apiKey });
-  const event = fresh();
+  const event = newEvent();
   await other.do(event, () => ({ body: "by HTTP/2" }));
   expect(await client.claim(event)).toMatchObject({ decision: "DUPLICATE" });
   await server.restart();
@@ -225,41 +225,41 @@ test("HTTP/2 in the clear", async () => {
   await other.close();
 });
 
-describe("refusals", () => {
-  test("a wrong key", async () => {
-    const stranger = createClient({ url: server.url, apiKey: "wk_wrong" });
-    await expect(stranger.claim(fresh())).rejects.toEqual(refused({ kind: "UNAUTHENTICATED", notApplied: true }));
-    await stranger.close();
+describe("errors", () => {
+  test("a wrong key is UNAUTHENTICATED", async () => {
+    const unauthorized = createClient({ url: server.url, apiKey: "wk_wrong" });
+    await expect(unauthorized.claim(newEvent())).rejects.toEqual(errorWith({ kind: "UNAUTHENTICATED", notApplied: true }));
+    await unauthorized.close();
   });
 
-  test("a field over its limit", async () => {
+  test("a field over its limit is INVALID", async () => {
     await expect(client.claim({ consumer: "inventory", id: "x".repeat(513) })).rejects.toEqual(
-      refused({ kind: "INVALID", reason: "INVALID_FIELD", field: "items[0].event_id" }),
+      errorWith({ kind: "INVALID", reason: "INVALID_FIELD", field: "items[0].event_id" }),
     );
   });
 
   test("a lone surrogate is not sent", async () => {
     await expect(client.claim({ consumer: "inventory", id: "\ud800" })).rejects.toEqual(
-      refused({ kind: "INVALID", field: "event_id", limit: "valid UTF-8" }),
+      errorWith({ kind: "INVALID", field: "event_id", limit: "valid UTF-8" }),
     );
   });
 
-  test("nobody there", async () => {
-    const lonely = createClient({ url: "http://127.0.0.1:9999", apiKey: "x", retry: { tries: 1 } });
-    await expect(lonely.claim(fresh())).rejects.toEqual(
-      refused({ kind: "UNAVAILABLE", notApplied: true, onUnavailable: "FAIL_CLOSED" }),
+  test("an unreachable server is UNAVAILABLE, and fails closed", async () => {
+    const unreachable = createClient({ url: "http://127.0.0.1:9999", apiKey: "x", retry: { tries: 1 } });
+    await expect(unreachable.claim(newEvent())).rejects.toEqual(
+      errorWith({ kind: "UNAVAILABLE", notApplied: true, onUnavailable: "FAIL_CLOSED" }),
     );
-    await lonely.close();
+    await unreachable.close();
   });
 
-  test("a closed client", async () => {
-    const gone = createClient({ url: server.url, apiKey: server.apiKey });
-    await gone.close();
-    await expect(gone.claim(fresh())).rejects.toEqual(refused({ kind: "CLOSED", notApplied: true }));
+  test("a closed client is CLOSED", async () => {
+    const closed = createClient({ url: server.url, apiKey: server.apiKey });
+    await closed.close();
+    await expect(closed.claim(newEvent())).rejects.toEqual(errorWith({ kind: "CLOSED", notApplied: true }));
   });
 });
 
-function granted(claim: Awaited<ReturnType<Client["claim"]>>): ProtectedGrant {
+function grantOf(claim: Awaited<ReturnType<Client["claim"]>>): ProtectedGrant {
   if (claim.decision !== "GRANTED") throw new Error(claim.decision);
   return claim.grant;
 }

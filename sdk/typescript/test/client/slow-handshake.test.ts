@@ -11,7 +11,8 @@ import { listen } from "../listen.js";
 const psk = Buffer.alloc(32, 1);
 const tls = { ciphers: "PSK", maxVersion: "TLSv1.2" } as const;
 
-// If they shared one timeout, every new connection on a slow path would be closed before its first response.
+// The TLS handshake and the request have separate timeouts. If they shared one, every new connection on a slow path would be
+// closed before its first response.
 test.each([
   [4000, 4000, "answered"],
   [4000, 5000, "deadline_exceeded"],

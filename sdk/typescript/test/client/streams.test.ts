@@ -1,4 +1,4 @@
-/** Streams to the real server. */
+/** Tests WebSocket streams to a real server. `tap` is a proxy that counts HTTP batches, upgrades and paired calls. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, expect, onTestFinished, test, vi } from "vitest";
@@ -14,7 +14,7 @@ beforeAll(async () => {
 });
 
 let events = 0;
-const fresh = () => ({ consumer: "orders", id: `order-${++events}` });
+const newEvent = () => ({ consumer: "orders", id: `order-${++events}` });
 
 async function setUp(options: ClientOptions = {}, server = shared) {
   const tap = await tapStreams(server.url);
@@ -24,7 +24,7 @@ async function setUp(options: ClientOptions = {}, server = shared) {
   onTestFinished(() => client.close().finally(tap[Symbol.asyncDispose]));
   /** Runs a new event, and checks that a second delivery replays its result. */
   const run = async (body = new Uint8Array()) => {
-    const event = fresh();
+    const event = newEvent();
     for (const decision of ["GRANTED", "DUPLICATE"]) {
       const result = await client.do(event, () => ({ body }));
       expect(result.decision).toBe(decision);
@@ -32,6 +32,7 @@ async function setUp(options: ClientOptions = {}, server = shared) {
       expect([stored.constructor, Buffer.compare(stored, body)]).toEqual([Uint8Array, 0]);
     }
   };
+  /** Runs events until one uses no HTTP batch, which shows that a stream is open. */
   const warm = () =>
     waitUntil(async () => {
       const before = tap.batches;
@@ -47,7 +48,7 @@ test("streams carry concurrent calls, large results and renewals", async () => {
   await Promise.all(Array.from({ length: 32 }, async (_, n) => {
     for (let round = 0; round < 3; round++) await run(new Uint8Array(n * 1900).fill(n));
   }));
-  const claim = await client.claim(fresh());
+  const claim = await client.claim(newEvent());
   if (claim.decision !== "GRANTED") throw new Error(claim.decision);
   expect((await client.extend(claim.grant, { leaseMs: 120_000 })).leaseUntilMs).toBeGreaterThan(claim.grant.leaseUntilMs);
   expect(warn).not.toHaveBeenCalled();
@@ -62,7 +63,7 @@ test("a small client pairs claims with completions", async () => {
   expect(tap.upgrades).toBeGreaterThan(0);
 });
 
-test("each call on a stream carries its key, and a refusal keeps its details", async () => {
+test("each call on a stream carries its API key, and an error keeps its details", async () => {
   let key = shared.apiKey;
   const { tap, client, warm } = await setUp({ apiKey: (send) => send(key) });
   await waitUntil(async () => {
@@ -72,7 +73,7 @@ test("each call on a stream carries its key, and a refusal keeps its details", a
     const before = tap.batches;
     const requestId: unknown = expect.stringMatching(/./);
     const refusal = { kind: "UNAUTHENTICATED", reason: "UNAUTHENTICATED", notApplied: true, requestId };
-    await expect(client.claim(fresh())).rejects.toMatchObject(refusal);
+    await expect(client.claim(newEvent())).rejects.toMatchObject(refusal);
     return tap.batches === before; // a stalled machine lets the stream expire first
   });
 });
@@ -82,7 +83,7 @@ test("a claim on a lost stream has an unknown outcome", async () => {
   await waitUntil(async () => {
     await warm();
     tap.frozen = true;
-    const claiming = client.claim(fresh()).then(() => undefined, (error: unknown) => error);
+    const claiming = client.claim(newEvent()).then(() => undefined, (error: unknown) => error);
     await new Promise((resolve) => setImmediate(resolve));
     tap.cut();
     tap.frozen = false;

@@ -3,7 +3,7 @@ import { sleep } from "../../src/runtime/clock.js";
 import { ConfigError, HandlerTimeoutError, withInbox } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { createInbox } from "../../src/pg.js";
-import { elapse, failing, never, numbered, poisoned, rig } from "./rig.js";
+import { advanceSeconds, failingHandler, hang, numberedIds, handlerFailedReasons, setupConsumer } from "./setup.js";
 
 // A second copy, as in an application that both imports and requires the package.
 vi.resetModules();
@@ -11,125 +11,130 @@ const other = await import("../../src/consumer.js");
 
 beforeEach(() => void vi.useFakeTimers());
 
-test.each([true, false])("a timeout is a failure (cancellable: %s)", async (cancellable) => {
-  const r = rig(async ({ id }, signal) => {
-    if (!id.startsWith("hung")) return;
-    await (cancellable ? sleep(Infinity, signal) : never());
-    throw retryable("cancelled");
-  });
-  r.broker.expires = false;
-  r.broker.send(numbered("e", 180).flatMap((id, i) => (i % 9 === 0 ? [`hung${id}`, id] : [id])));
-  const { consumer } = r.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
-  await elapse(10);
-  r.expectEffects(numbered("e", 180));
-  await elapse(120);
-  r.expectDead(poisoned(20));
-  expect(consumer.stats().abandoned === 0).toBe(cancellable);
-});
+test.each([true, false])(
+  "a handler timeout counts as a failure, and blocks no other message (cancellable: %s)",
+  async (cancellable) => {
+    const env = setupConsumer(async ({ id }, signal) => {
+      if (!id.startsWith("hung")) return;
+      await (cancellable ? sleep(Infinity, signal) : hang());
+      throw retryable("cancelled");
+    });
+    env.broker.expires = false;
+    env.broker.send(numberedIds("e", 180).flatMap((id, i) => (i % 9 === 0 ? [`hung${id}`, id] : [id])));
+    const { consumer } = env.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
+    await advanceSeconds(10);
+    env.expectEffects(numberedIds("e", 180));
+    await advanceSeconds(120);
+    env.expectDeadLetters(handlerFailedReasons(20));
+    expect(consumer.stats().abandoned === 0).toBe(cancellable);
+  },
+);
 
 test.each([
   ["returns", undefined, 1],
   ["rejects", reject(), 1],
   ["throws", new Error("late"), 2],
-])("an abandoned handler that %s", async (_, error, runs) => {
+])("a timed-out handler that later %s is retried only if it failed", async (_, error, runs) => {
   const reasons: unknown[] = [];
-  const r = rig(async (_, signal) => {
+  const env = setupConsumer(async (_, signal) => {
     await sleep(20_000);
     reasons.push(signal.reason);
     if (error) throw error;
   });
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
-  await elapse(120);
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
+  await advanceSeconds(120);
   expect(reasons).toHaveLength(runs);
   expect(reasons[0]).toBeInstanceOf(HandlerTimeoutError);
-  r.expectBroker(1, 1, 0, ...poisoned(runs - 1));
+  env.expectDeliveredAckedReleased(1, 1, 0, ...handlerFailedReasons(runs - 1));
   expect(consumer.stats().abandoned).toBe(0);
 });
 
 test.each([{}, { handlerTimeoutMs: 3_600_000 }])("a hung handler is reported, and shutdown is bounded: %o", async (options) => {
-  const r = rig(never);
+  const env = setupConsumer(hang);
   const timers = vi.getTimerCount();
-  r.broker.send(["hung"]);
-  const { consumer, controller, ended } = r.start(options);
-  await elapse(45);
+  env.broker.send(["hung"]);
+  const { consumer, controller, ended } = env.start(options);
+  await advanceSeconds(45);
   expect(consumer.stats().oldestMessageAgeMs).toBeGreaterThan(44_000);
-  expect(r.logged('"event_id":"hung"', '"handler_running":true')).toBe(1);
+  expect(env.logCount('"event_id":"hung"', '"handler_running":true')).toBe(1);
   controller.abort();
   const closed = vi.fn();
-  void ended.then(() => r.client.close()).then(closed);
-  await elapse(29);
+  void ended.then(() => env.client.close()).then(closed);
+  await advanceSeconds(29);
   expect(closed).toHaveBeenCalled();
   expect(vi.getTimerCount()).toBe(timers);
-  r.expectBroker(1, 0, 1);
+  env.expectDeliveredAckedReleased(1, 0, 1);
 });
 
 test.each([
-  ["around", { around: never }],
-  ["digests", { digests: never }],
-  ["handler", { handler: { retention: () => Promise.resolve(undefined), handle: never } }],
+  ["around", { around: hang }],
+  ["digests", { digests: hang }],
+  ["handler", { handler: { retention: () => Promise.resolve(undefined), handle: hang } }],
 ])("a hung %s option does not block shutdown", async (_, options) => {
-  const r = rig();
-  r.broker.send(["a"]);
-  const { stop } = r.start(options);
-  await elapse(1);
+  const env = setupConsumer();
+  env.broker.send(["a"]);
+  const { stop } = env.start(options);
+  await advanceSeconds(1);
   expect(await stop()).toBeUndefined();
-  r.expectBroker(1, 0, 1);
+  env.expectDeliveredAckedReleased(1, 0, 1);
 });
 
 test("a wrapped handler from another copy of the package times out and reports outages", async () => {
-  const r = rig();
-  const inner = other.withService(r.client, ({ id }) => (id === "hung" ? never() : Promise.reject(other.unavailable("down"))));
-  r.broker.send(["hung", "a"]);
-  r.start({ handler: { ...inner, handle: (call) => inner.handle({ ...call }) }, handlerTimeoutMs: 1000, maxAttempts: 1 });
-  await elapse(60);
-  expect(r.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["hung"]);
+  const env = setupConsumer();
+  const inner = other.withService(env.client, ({ id }) => (id === "hung" ? hang() : Promise.reject(other.unavailable("down"))));
+  env.broker.send(["hung", "a"]);
+  env.start({ handler: { ...inner, handle: (call) => inner.handle({ ...call }) }, handlerTimeoutMs: 1000, maxAttempts: 1 });
+  await advanceSeconds(60);
+  expect(env.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["hung"]);
 });
 
 test("the timeout bounds an inbox's wait for a connection", async () => {
-  const r = rig();
-  const connect = vi.fn(never);
+  const env = setupConsumer();
+  const connect = vi.fn(hang);
   const handler = withInbox(createInbox({ redeliveryWindowMs: 3_600_000 }), { connect }, () => undefined);
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ handler: { ...handler, retention: () => Promise.resolve(undefined) }, handlerTimeoutMs: 1000 });
-  await elapse(20);
+  env.broker.send(["a"]);
+  const { consumer } = env.start({
+    handler: { ...handler, retention: () => Promise.resolve(undefined) }, handlerTimeoutMs: 1000,
+  });
+  await advanceSeconds(20);
   expect(consumer.stats()).toMatchObject({ paused: 1, failures: 0 });
 });
 
 test.each(["skip", "orderKey"])("a %s option that throws is logged", async (setting) => {
-  const r = rig();
-  r.broker.send(["a"]);
-  r.start({ [setting]: failing("") });
-  await elapse(1);
-  r.expectEffects(["a"]);
-  expect(r.logged(`"setting":"${setting}"`)).toBe(1);
+  const env = setupConsumer();
+  env.broker.send(["a"]);
+  env.start({ [setting]: failingHandler("") });
+  await advanceSeconds(1);
+  env.expectEffects(["a"]);
+  expect(env.logCount(`"setting":"${setting}"`)).toBe(1);
 });
 
-test("a handler may throw any value", async () => {
-  const r = rig(failing("", Infinity, Object.create(null) as Error));
-  r.broker.send(["a"]);
-  r.start({ maxAttempts: 1 });
-  await elapse(1);
-  r.expectDead(poisoned(1));
+test("a handler that throws a non-Error is dead-lettered normally", async () => {
+  const env = setupConsumer(failingHandler("", Infinity, Object.create(null) as Error));
+  env.broker.send(["a"]);
+  env.start({ maxAttempts: 1 });
+  await advanceSeconds(1);
+  env.expectDeadLetters(handlerFailedReasons(1));
 });
 
 test("a logger that throws in the watchdog stops the loop cleanly", async () => {
-  const r = rig(never);
-  r.broker.send(["a"]);
-  const { stop } = r.start({ logger: { warn: () => expect.unreachable() } });
-  await elapse(45);
+  const env = setupConsumer(hang);
+  env.broker.send(["a"]);
+  const { stop } = env.start({ logger: { warn: () => expect.unreachable() } });
+  await advanceSeconds(45);
   expect(await stop()).toBeInstanceOf(ConfigError);
-  r.expectBroker(1, 0, 1);
+  env.expectDeliveredAckedReleased(1, 0, 1);
 });
 
 test.each([false, true])("log lines name the event (hidden: %s)", async (hideEventIds) => {
-  const r = rig(failing(""));
-  r.server.consumer("orders", { hold: true });
-  await r.claimElsewhere("secret-parked");
-  await elapse(60);
-  r.broker.send(["secret-poison", "secret-parked"], { key: "k" });
-  r.start({ hideEventIds, maxAttempts: 5 });
-  await elapse(60);
+  const env = setupConsumer(failingHandler(""));
+  env.server.consumer("orders", { hold: true });
+  await env.claimElsewhere("secret-parked");
+  await advanceSeconds(60);
+  env.broker.send(["secret-poison", "secret-parked"], { key: "k" });
+  env.start({ hideEventIds, maxAttempts: 5 });
+  await advanceSeconds(60);
   const lines = 4 + 1 + 1; // failures, dead letter, parking
-  expect([r.logged('"position":"at-k"'), r.logged("secret")]).toEqual([lines, hideEventIds ? 0 : lines]);
+  expect([env.logCount('"position":"at-k"'), env.logCount("secret")]).toEqual([lines, hideEventIds ? 0 : lines]);
 });

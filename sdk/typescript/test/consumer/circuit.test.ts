@@ -2,10 +2,12 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { unavailable } from "../../src/consumer.js";
 import { retryable } from "../../src/index.js";
-import { elapse, failing, numbered, poisoned, rig } from "./rig.js";
+import { advanceSeconds, failingHandler, numberedIds, handlerFailedReasons, setupConsumer } from "./setup.js";
 
+// When many handlers fail together, the loop treats that as an outage and pauses instead of dead-lettering.
 beforeEach(() => void vi.useFakeTimers());
 
+// Columns: name, the handler's error, the outage in seconds, the number of events and the consumer's options.
 test.each([
   ["retryable", retryable("down"), 60, 300, {}],
   ["long", retryable("down"), 400, 300, {}],
@@ -14,28 +16,29 @@ test.each([
   ["unavailable, one event", unavailable("down"), 300, 1, {}],
   ["unavailable, few events", unavailable("down"), 480, 4, {}],
   ["unavailable, serial", unavailable("down"), 300, 9, { concurrency: 1 }],
-])("a handler outage discards nothing: %s", async (_, error, seconds, events, options) => {
-  const r = rig(failing("", seconds, error));
-  r.broker.expires = false;
-  r.broker.send(numbered("e", events));
-  const { consumer } = r.start(options);
-  await elapse(seconds + 61);
-  r.expectEffects(numbered("e", events));
-  r.expectDead([]);
+])("a handler outage dead-letters nothing: %s", async (_, error, seconds, events, options) => {
+  const env = setupConsumer(failingHandler("", seconds, error));
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", events));
+  const { consumer } = env.start(options);
+  await advanceSeconds(seconds + 61);
+  env.expectEffects(numberedIds("e", events));
+  env.expectDeadLetters([]);
   expect(consumer.stats().failures).toBeLessThan(40 + seconds * 2.1);
   expect(consumer.stats()).toMatchObject({ inFlight: 0, paused: 0, waiting: 0 });
-  if (events >= 30) expect(r.logged("paused until")).toBe(1);
+  if (events >= 30) expect(env.logCount("paused until")).toBe(1);
 });
 
 test("late successes do not hide an outage", async () => {
   let slow = 0;
-  const r = rig(({ id }) => (id.startsWith("slow") ? sleep(++slow * 10_000) : Promise.reject(retryable("down"))));
-  r.broker.send([...numbered("slow", 12), "a", "b", "c"]);
-  r.start();
-  await elapse(180);
-  r.expectBroker(15, 12, 0);
+  const env = setupConsumer(({ id }) => (id.startsWith("slow") ? sleep(++slow * 10_000) : Promise.reject(retryable("down"))));
+  env.broker.send([...numberedIds("slow", 12), "a", "b", "c"]);
+  env.start();
+  await advanceSeconds(180);
+  env.expectDeliveredAckedReleased(15, 12, 0);
 });
 
+// Columns: name, poison messages, healthy messages, the time allowed in seconds and the consumer's options.
 test.each([
   ["before healthy events", 50, 20, 180, {}],
   ["on a quiet queue", 4, 0, 300, {}],
@@ -43,27 +46,27 @@ test.each([
   ["short pause", 10, 0, 60, { maxPauseMs: 10_000 }],
   ["no pause", 50, 0, 16, { maxPauseMs: 0 }],
 ])("a run of poison messages is dead-lettered: %s", async (_, poison, healthy, seconds, options) => {
-  const r = rig(failing("poison"));
-  r.broker.expires = false;
-  r.broker.send([...numbered("poison", poison), ...numbered("e", healthy)]);
-  r.start({ maxAttempts: 5, ...options });
-  await elapse(seconds);
-  r.expectEffects(numbered("e", healthy));
-  r.expectDead(poisoned(poison));
+  const env = setupConsumer(failingHandler("poison"));
+  env.broker.expires = false;
+  env.broker.send([...numberedIds("poison", poison), ...numberedIds("e", healthy)]);
+  env.start({ maxAttempts: 5, ...options });
+  await advanceSeconds(seconds);
+  env.expectEffects(numberedIds("e", healthy));
+  env.expectDeadLetters(handlerFailedReasons(poison));
 });
 
-test("duplicates of one poison message are no outage", async () => {
-  const r = rig(failing(""));
-  r.broker.send(["a", "a", "a", "a"]);
-  r.start({ maxAttempts: 5 });
-  await elapse(20);
-  r.expectDead(poisoned(4));
+test("duplicates of one poison message do not count as an outage", async () => {
+  const env = setupConsumer(failingHandler(""));
+  env.broker.send(["a", "a", "a", "a"]);
+  env.start({ maxAttempts: 5 });
+  await advanceSeconds(20);
+  env.expectDeadLetters(handlerFailedReasons(4));
 });
 
-test("an outage at the end of a burst discards nothing", async () => {
-  const r = rig(({ id }) => id === "quick" || sleep(1000).then(() => Promise.reject(retryable("down"))));
-  r.broker.send([...numbered("e", 15), "quick"]);
-  r.start();
-  await elapse(60);
-  r.expectBroker(16, 1, 0);
+test("an outage at the end of a burst dead-letters nothing", async () => {
+  const env = setupConsumer(({ id }) => id === "quick" || sleep(1000).then(() => Promise.reject(retryable("down"))));
+  env.broker.send([...numberedIds("e", 15), "quick"]);
+  env.start();
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(16, 1, 0);
 });

@@ -5,104 +5,104 @@ import { sleep } from "../../src/runtime/clock.js";
 import { ConfigError, createConsumer, header, jsonField, type Message, permanent, withService } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { continueTrace } from "../../src/otel.js";
-import { elapse, rig } from "./rig.js";
+import { advanceSeconds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 const noIds = (n: number) => Array.from({ length: n }, () => "");
 
 test("duplicates run once", async () => {
-  const r = rig();
-  r.broker.send(["a", "a", "b", "a"]);
-  const { consumer } = r.start();
-  await elapse(1);
-  expect(r.effects.sort()).toEqual(["a", "b"]);
-  r.expectBroker(4, 4, 0);
+  const env = setupConsumer();
+  env.broker.send(["a", "a", "b", "a"]);
+  const { consumer } = env.start();
+  await advanceSeconds(1);
+  expect(env.effects.sort()).toEqual(["a", "b"]);
+  env.expectDeliveredAckedReleased(4, 4, 0);
   expect(consumer.stats()).toMatchObject({ received: 4, applied: 2, duplicates: 2, inFlight: 0 });
 });
 
 test("an outage stops fetching and uses no deliveries", async () => {
-  const r = rig();
-  const { consumer } = r.start({ maxAttempts: 1 });
-  await elapse(1);
-  const outage = r.server.storeOutage();
+  const env = setupConsumer();
+  const { consumer } = env.start({ maxAttempts: 1 });
+  await advanceSeconds(1);
+  const outage = env.server.storeOutage();
   for (const id of "abcde") {
-    r.broker.send([id]);
-    await elapse(20);
+    env.broker.send([id]);
+    await advanceSeconds(20);
   }
-  r.expectBroker(1, 0, 0);
+  env.expectDeliveredAckedReleased(1, 0, 0);
   expect(consumer.stats().paused).toBe(1);
   outage.end();
-  await elapse(60);
-  r.expectBroker(5, 5, 0);
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(5, 5, 0);
 });
 
 test.each([
   ["FAIL_CLOSED", 0],
   ["FAIL_OPEN", 1],
 ] as const)("a %s client that starts in an outage fetches %i", async (failurePolicy, fetched) => {
-  const r = rig();
-  const outage = r.server.unavailable(0, "policy", "claim");
-  r.broker.send(["a"]);
-  r.start({ handler: withService(r.server.client({ failurePolicy }), () => undefined) });
-  await elapse(60);
-  r.expectBroker(fetched, fetched, 0);
+  const env = setupConsumer();
+  const outage = env.server.unavailable(0, "policy", "claim");
+  env.broker.send(["a"]);
+  env.start({ handler: withService(env.server.client({ failurePolicy }), () => undefined) });
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(fetched, fetched, 0);
   outage.end();
-  await elapse(120);
-  r.expectBroker(1, 1, 0);
+  await advanceSeconds(120);
+  env.expectDeliveredAckedReleased(1, 1, 0);
 });
 
 test.each(["completes", "rejects"])("an outage after a handler that %s does not run it again", async (how) => {
   const outages: { end(): void }[] = [];
-  const r = rig(() => {
-    outages.push(r.server.storeOutage());
+  const env = setupConsumer(() => {
+    outages.push(env.server.storeOutage());
     if (how === "rejects") throw reject();
   });
-  r.broker.send(["a"]);
-  r.start({ maxAttempts: 1 });
-  await elapse(120);
-  r.expectBroker(1, 0, 0);
+  env.broker.send(["a"]);
+  env.start({ maxAttempts: 1 });
+  await advanceSeconds(120);
+  env.expectDeliveredAckedReleased(1, 0, 0);
   outages[0]!.end();
-  await elapse(60);
+  await advanceSeconds(60);
   expect(outages).toHaveLength(1);
-  r.expectBroker(1, 1, 0);
+  env.expectDeliveredAckedReleased(1, 1, 0);
 });
 
-test("a lost lease is no handler failure", async () => {
+test("a lost lease does not count as a handler failure", async () => {
   let runs = 0;
-  const r = rig(async (_, signal) => {
+  const env = setupConsumer(async (_, signal) => {
     if (runs++ > 0) return;
-    const outage = r.server.storeOutage();
+    const outage = env.server.storeOutage();
     await sleep(3_600_000, signal);
     outage.end();
     throw new Error("interrupted");
   });
-  r.broker.send(["a"]);
-  r.start({ maxAttempts: 1 });
-  await elapse(120);
-  expect(r.effects).toEqual(["a"]);
-  r.expectBroker(1, 1, 0);
+  env.broker.send(["a"]);
+  env.start({ maxAttempts: 1 });
+  await advanceSeconds(120);
+  expect(env.effects).toEqual(["a"]);
+  env.expectDeliveredAckedReleased(1, 1, 0);
 });
 
 test("an event in progress waits in place and keeps its key's order", async () => {
-  const r = rig();
-  await r.claimElsewhere("a1");
-  r.broker.send(["a1", "a2", "a3"], { key: "a" });
-  r.broker.send(["b1"], { key: "b" });
-  r.start();
-  await elapse(40);
-  expect(r.effects).toEqual(["b1", "a1", "a2", "a3"]);
-  r.expectBroker(4, 4, 0);
+  const env = setupConsumer();
+  await env.claimElsewhere("a1");
+  env.broker.send(["a1", "a2", "a3"], { key: "a" });
+  env.broker.send(["b1"], { key: "b" });
+  env.start();
+  await advanceSeconds(40);
+  expect(env.effects).toEqual(["b1", "a1", "a2", "a3"]);
+  env.expectDeliveredAckedReleased(4, 4, 0);
 });
 
 test("concurrency bounds handlers of the source and the parking destination together", async () => {
-  const r = rig(() => sleep(10_000));
-  r.broker.send(["a", "b", "c", "d", "e"]);
-  r.broker.queues.parking.push(r.broker.queues.source.pop()!);
-  r.start({ concurrency: 3 });
-  await elapse(1);
-  r.expectBroker(4, 0, 0);
-  await elapse(10);
-  expect(r.effects).toHaveLength(3);
+  const env = setupConsumer(() => sleep(10_000));
+  env.broker.send(["a", "b", "c", "d", "e"]);
+  env.broker.queues.parking.push(env.broker.queues.source.pop()!);
+  env.start({ concurrency: 3 });
+  await advanceSeconds(1);
+  env.expectDeliveredAckedReleased(4, 0, 0);
+  await advanceSeconds(10);
+  expect(env.effects).toHaveLength(3);
 });
 
 test.each([
@@ -111,155 +111,159 @@ test.each([
   ["permanent", permanent, 1],
 ])("a %s handler error ends in a dead letter", async (_, mark, want) => {
   let runs = 0;
-  const r = rig(() => {
+  const env = setupConsumer(() => {
     runs++;
     throw mark(new Error("handler\nfailed"));
   });
-  r.broker.send(["a"]);
-  r.start({ maxAttempts: 3 });
-  await elapse(0.4);
+  env.broker.send(["a"]);
+  env.start({ maxAttempts: 3 });
+  await advanceSeconds(0.4);
   expect(runs).toBe(1);
-  await elapse(120);
+  await advanceSeconds(120);
   expect(runs).toBe(want);
-  r.expectBroker(1, 1, 0, "HANDLER_FAILED");
-  expect(r.broker.queues.deadLetter[0]!.headers["warifu-error"]).toContain("handler failed");
+  env.expectDeliveredAckedReleased(1, 1, 0, "HANDLER_FAILED");
+  expect(env.broker.queues.deadLetter[0]!.headers["warifu-error"]).toContain("handler failed");
 });
 
 test("an in-doubt event is parked, and resumes once it is resolved", async () => {
   const topics = new Set<string>();
-  const r = rig(({ topic }) => topics.add(topic));
-  r.server.consumer("orders", { hold: true });
-  await r.claimElsewhere("done");
-  await r.claimElsewhere("retry");
-  await elapse(60);
-  r.broker.send(["done", "retry", "other"]);
-  const { consumer } = r.start({ concurrency: 1 });
-  await elapse(150);
-  expect(r.effects).toEqual(["other"]);
-  expect(r.broker.counts.delivered).toBeLessThanOrEqual(3 + 2 * 3);
-  r.server.resolveDone("orders", "done");
-  r.server.resolveRetry("orders", "retry");
-  await elapse(60);
-  expect([r.effects, [...topics], consumer.stats().parked]).toEqual([["other", "retry"], ["orders"], 2]);
-  r.expectBroker(r.broker.counts.delivered, r.broker.counts.delivered, 0);
+  const env = setupConsumer(({ topic }) => topics.add(topic));
+  env.server.consumer("orders", { hold: true });
+  await env.claimElsewhere("done");
+  await env.claimElsewhere("retry");
+  await advanceSeconds(60);
+  env.broker.send(["done", "retry", "other"]);
+  const { consumer } = env.start({ concurrency: 1 });
+  await advanceSeconds(150);
+  expect(env.effects).toEqual(["other"]);
+  expect(env.broker.counts.delivered).toBeLessThanOrEqual(3 + 2 * 3);
+  env.server.resolveDone("orders", "done");
+  env.server.resolveRetry("orders", "retry");
+  await advanceSeconds(60);
+  expect([env.effects, [...topics], consumer.stats().parked]).toEqual([["other", "retry"], ["orders"], 2]);
+  env.expectDeliveredAckedReleased(env.broker.counts.delivered, env.broker.counts.delivered, 0);
 });
 
 test("bad messages are dead-lettered with the reason", async () => {
-  const r = rig();
+  const env = setupConsumer();
   const offsets: Record<string, number> = { old: -100 * 3_600_000, future: 3_600_000, "bad time": NaN };
-  r.broker.send(["", "\ud800", "x".repeat(513), "bad time", "a", "old", "future"]);
-  r.start({ time: ({ id }) => new Date(Date.now() + (offsets[id] ?? 0)) });
-  await elapse(1);
-  r.broker.send(["a"], { body: Uint8Array.of(1) });
-  await elapse(1);
-  r.expectBroker(8, 8, 0, "INVALID", "INVALID", "MISMATCH", "NO_ID", "NO_ID", "NO_ID", "TOO_OLD");
+  env.broker.send(["", "\ud800", "x".repeat(513), "bad time", "a", "old", "future"]);
+  env.start({ time: ({ id }) => new Date(Date.now() + (offsets[id] ?? 0)) });
+  await advanceSeconds(1);
+  env.broker.send(["a"], { body: Uint8Array.of(1) });
+  await advanceSeconds(1);
+  env.expectDeliveredAckedReleased(8, 8, 0, "INVALID", "INVALID", "MISMATCH", "NO_ID", "NO_ID", "NO_ID", "TOO_OLD");
 });
 
 test("the original stays until its copy is confirmed", async () => {
-  const r = rig();
-  r.broker.failing.forward = true;
-  r.broker.send([""]);
-  r.start();
-  await elapse(60);
-  r.expectBroker(1, 0, 0);
-  r.broker.failing.forward = false;
-  await elapse(60);
-  r.expectBroker(1, 1, 0, "NO_ID");
+  const env = setupConsumer();
+  env.broker.failing.forward = true;
+  env.broker.send([""]);
+  env.start();
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(1, 0, 0);
+  env.broker.failing.forward = false;
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(1, 1, 0, "NO_ID");
 });
 
+// Columns: name, message IDs, options, the delivered, acked and released counts, and the number of dead letters.
 test.each([
   ["all at start", noIds(50), {}, [16, 0, 16], 0],
   ["all from some point", ["a", ...noIds(500)], { concurrency: 1 }, [101, 100, 1], 99],
   ["no limit", noIds(200), { maxMissingIds: Infinity }, [200, 200, 0], 200],
-] as const)("missing IDs: %s", async (_, ids, options, [delivered, acked, released], dead) => {
-  const r = rig();
-  r.broker.send([...ids]);
-  const { stop } = r.start(options);
-  await elapse(60);
-  expect((await stop()) instanceof ConfigError).toBe(released > 0);
-  r.expectBroker(delivered, acked, released, ...noIds(dead).map(() => "NO_ID"));
-});
+] as const)(
+  "too many messages without an ID stop the consumer: %s",
+  async (_, ids, options, [delivered, acked, released], dead) => {
+    const env = setupConsumer();
+    env.broker.send([...ids]);
+    const { stop } = env.start(options);
+    await advanceSeconds(60);
+    expect((await stop()) instanceof ConfigError).toBe(released > 0);
+    env.expectDeliveredAckedReleased(delivered, acked, released, ...noIds(dead).map(() => "NO_ID"));
+  },
+);
 
 test("tombstones without an ID do not stop the consumer, or count against the next bad message", async () => {
-  const r = rig();
-  r.broker.send(noIds(150), { tombstone: true });
-  r.broker.send(["", "a"]);
-  const { stop } = r.start({ concurrency: 1 });
-  await elapse(60);
+  const env = setupConsumer();
+  env.broker.send(noIds(150), { tombstone: true });
+  env.broker.send(["", "a"]);
+  const { stop } = env.start({ concurrency: 1 });
+  await advanceSeconds(60);
   expect(await stop()).toBeUndefined();
-  r.expectBroker(152, 152, 0, ...noIds(151).map(() => "NO_ID"));
+  env.expectDeliveredAckedReleased(152, 152, 0, ...noIds(151).map(() => "NO_ID"));
 });
 
 test("a policy that rejects every claim stops the consumer and loses nothing", async () => {
-  const r = rig();
-  r.server.consumer("orders", { eventTimeRequired: true });
-  r.broker.send(["a"]);
-  const { stop } = r.start();
-  await elapse(1);
+  const env = setupConsumer();
+  env.server.consumer("orders", { eventTimeRequired: true });
+  env.broker.send(["a"]);
+  const { stop } = env.start();
+  await advanceSeconds(1);
   expect(await stop()).toBeInstanceOf(ConfigError);
-  r.expectBroker(1, 0, 1);
+  env.expectDeliveredAckedReleased(1, 0, 1);
 });
 
 test("shutdown finishes running handlers and releases the rest", async () => {
-  const r = rig(async ({ id }, signal) => {
+  const env = setupConsumer(async ({ id }, signal) => {
     await sleep(id === "stuck" ? 3_600_000 : 10_000, signal);
     signal.throwIfAborted();
   });
-  await r.claimElsewhere("waiting");
-  r.broker.send(["waiting", "queued"], { key: "k" });
-  r.broker.send(["running", "stuck"]);
-  const { stop } = r.start({ maxAttempts: 1 });
-  await elapse(1);
+  await env.claimElsewhere("waiting");
+  env.broker.send(["waiting", "queued"], { key: "k" });
+  env.broker.send(["running", "stuck"]);
+  const { stop } = env.start({ maxAttempts: 1 });
+  await advanceSeconds(1);
   expect(await stop()).toBeUndefined();
-  expect(r.effects).toEqual(["running"]);
-  r.expectBroker(4, 1, 3);
+  expect(env.effects).toEqual(["running"]);
+  env.expectDeliveredAckedReleased(4, 1, 3);
 });
 
 test("settlement waits for a running keep-alive", async () => {
-  const r = rig(() => sleep(1200));
-  r.broker.keepAliveMs = 1000; // the first runs from 1 s to 2 s
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(1.8);
-  expect(r.effects).toEqual(["a"]);
-  r.expectBroker(1, 0, 0);
-  await elapse(1);
-  r.expectBroker(1, 1, 0);
+  const env = setupConsumer(() => sleep(1200));
+  env.broker.keepAliveMs = 1000; // the first runs from 1 s to 2 s
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(1.8);
+  expect(env.effects).toEqual(["a"]);
+  env.expectDeliveredAckedReleased(1, 0, 0);
+  await advanceSeconds(1);
+  env.expectDeliveredAckedReleased(1, 1, 0);
 });
 
 test("a wrong clock delays a parked message by one round at most", async () => {
-  const r = rig();
-  r.broker.send(["a"], { headers: { "warifu-retry-at": String(Date.now() + 86_400_000) } });
-  r.broker.queues.parking.push(r.broker.queues.source.pop()!);
-  r.start();
-  await elapse(59);
-  expect(r.effects).toEqual([]);
-  await elapse(2);
-  expect(r.effects).toEqual(["a"]);
+  const env = setupConsumer();
+  env.broker.send(["a"], { headers: { "warifu-retry-at": String(Date.now() + 86_400_000) } });
+  env.broker.queues.parking.push(env.broker.queues.source.pop()!);
+  env.start();
+  await advanceSeconds(59);
+  expect(env.effects).toEqual([]);
+  await advanceSeconds(2);
+  expect(env.effects).toEqual(["a"]);
 });
 
 test("revocation stops queued work", async () => {
-  const r = rig(() => sleep(10_000));
-  r.broker.send(["running", "queued"], { key: "k" });
-  r.start();
-  await elapse(1);
-  r.broker.revoke.abort();
-  await elapse(60);
-  expect(r.effects).toEqual(["running"]);
-  r.expectBroker(2, 0, 0);
+  const env = setupConsumer(() => sleep(10_000));
+  env.broker.send(["running", "queued"], { key: "k" });
+  env.start();
+  await advanceSeconds(1);
+  env.broker.revoke.abort();
+  await advanceSeconds(60);
+  expect(env.effects).toEqual(["running"]);
+  env.expectDeliveredAckedReleased(2, 0, 0);
 });
 
 test("a reconnect keeps held messages", async () => {
-  const r = rig(() => sleep(20_000));
-  r.broker.send(["a"]);
-  const { consumer } = r.start();
-  await elapse(1);
-  r.broker.failing.fetch = true;
-  r.broker.send(["b"]);
-  await elapse(10);
-  r.broker.failing.fetch = false;
-  await elapse(60);
-  r.expectBroker(2, 2, 0);
+  const env = setupConsumer(() => sleep(20_000));
+  env.broker.send(["a"]);
+  const { consumer } = env.start();
+  await advanceSeconds(1);
+  env.broker.failing.fetch = true;
+  env.broker.send(["b"]);
+  await advanceSeconds(10);
+  env.broker.failing.fetch = false;
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(2, 2, 0);
   expect(consumer.stats().reconnects).toBeGreaterThan(0);
 });
 
@@ -276,10 +280,10 @@ test("continueTrace gives the handler the producer's trace", async () => {
     propagation.disable();
   });
   let seen: unknown;
-  const r = rig(() => (seen = trace.getSpanContext(context.active())));
-  r.broker.send(["a"], { headers: { Traceparent: "present" } });
-  r.start({ around: continueTrace });
-  await elapse(1);
+  const env = setupConsumer(() => (seen = trace.getSpanContext(context.active())));
+  env.broker.send(["a"], { headers: { Traceparent: "present" } });
+  env.start({ around: continueTrace });
+  await advanceSeconds(1);
   expect(seen).toEqual(parent);
 });
 
@@ -291,18 +295,18 @@ test.each([
   { handlerTimeoutMs: 0 },
   { maxPauseMs: -1 },
 ])("%o is invalid", (options) => {
-  expect(() => createConsumer({ ...rig().options, ...options })).toThrow(ConfigError);
+  expect(() => createConsumer({ ...setupConsumer().options, ...options })).toThrow(ConfigError);
 });
 
 test("warnings about copies are logged and returned", async () => {
-  const r = rig();
-  r.broker.settings = { warnings: [], copyWarnings: [{ code: "FEWER_REPLICAS", message: "add replicas" }] };
-  const warnings = r.start().consumer.checkCopies();
-  await elapse(1);
-  expect([await warnings, r.logged("FEWER_REPLICAS")]).toEqual([r.broker.settings.copyWarnings, 1]);
+  const env = setupConsumer();
+  env.broker.settings = { warnings: [], copyWarnings: [{ code: "FEWER_REPLICAS", message: "add replicas" }] };
+  const warnings = env.start().consumer.checkCopies();
+  await advanceSeconds(1);
+  expect([await warnings, env.logCount("FEWER_REPLICAS")]).toEqual([env.broker.settings.copyWarnings, 1]);
 });
 
-test("ID sources", () => {
+test("jsonField and header extract exact IDs, and throw on unusable ones", () => {
   const message = (body: string): Message => {
     return { topic: "", id: "", key: "", headers: { "event-id": "h" }, body: new TextEncoder().encode(body), raw: null };
   };

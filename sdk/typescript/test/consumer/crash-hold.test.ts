@@ -6,38 +6,41 @@ import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { crash, marker, recordLastTry } from "./crashes.js";
-import { elapse, rig } from "./rig.js";
+import { simulateCrashes, crashMarkerId, recordLastTry } from "./crashes.js";
+import { advanceSeconds, setupConsumer } from "./setup.js";
 
+// Tests how the loop holds back a suspect: a message that was running during repeated worker crashes.
+// After three crashes it waits for the retry period, and then gets one last try. Workers share this state in crash records,
+// whose IDs start with the event's crash marker ID.
 beforeEach(() => void vi.useFakeTimers());
 
-type Rig = ReturnType<typeof rig>;
+type Env = ReturnType<typeof setupConsumer>;
 
 const retryPeriodMs = 600_000;
 const parkedSuspect = { headers: { "warifu-reason": "CRASHED", "warifu-retry-at": "1" } };
 
-/** Sends a redelivery whose copy has room for a reason, but not for a schedule. */
-function sendUnparkable(r: Rig) {
-  Object.assign(r.broker, { headerRoom: 25, limit: 100, firstCount: 2, settings: { warnings: [], topic: "orders" } });
-  r.broker.send(["a"]);
+/** Sends a redelivery whose copy has header space for a reason, but not for a schedule. */
+function sendUnparkable(env: Env) {
+  Object.assign(env.broker, { headerRoom: 25, limit: 100, firstCount: 2, settings: { warnings: [], topic: "orders" } });
+  env.broker.send(["a"]);
 }
 
-async function runFor(r: Rig, seconds: number, options: Partial<ConsumerOptions> = {}) {
-  const { controller, ended } = r.start({ retryPeriodMs, ...options });
-  await elapse(seconds);
+async function runFor(env: Env, seconds: number, options: Partial<ConsumerOptions> = {}) {
+  const { controller, ended } = env.start({ retryPeriodMs, ...options });
+  await advanceSeconds(seconds);
   controller.abort();
-  await Promise.all([ended, elapse(1)]);
+  await Promise.all([ended, advanceSeconds(1)]);
 }
 
-function service(r: Rig) {
+function serviceBackend(env: Env) {
   const crashes = async (times: number) => {
-    await crash(r, times - 1, ["a"]);
-    await crash(r, 1, ["a", marker("a")]);
+    await simulateCrashes(env, times - 1, ["a"]);
+    await simulateCrashes(env, 1, ["a", crashMarkerId("a")]);
   };
   return { crashes, options: {} };
 }
 
-function inbox(r: Rig) {
+function inboxBackend(env: Env) {
   const [stored, state] = [new Map<string, Completion>(), { unfinished: 0 }];
   const run = async (_: unknown, { id }: { id: string }, handler: () => Promise<Completion>) => {
     if (stored.has(id)) return { decision: "DUPLICATE", stored: stored.get(id) };
@@ -46,164 +49,168 @@ function inbox(r: Rig) {
   };
   const count = (...call: [unknown, string, string, number]) => Promise.resolve((state.unfinished += call[3]));
   const pool = { connect: () => Promise.resolve({ release: () => undefined }) } as unknown as ConnectionPool;
-  const handler = withInbox({ run, [attemptCounter]: count } as unknown as Inbox, pool, ({ id }) => void r.effects.push(id));
+  const handler = withInbox({ run, [attemptCounter]: count } as unknown as Inbox, pool, ({ id }) => void env.effects.push(id));
   return { crashes: (times: number) => Promise.resolve(void (state.unfinished += times)), options: { handler } };
 }
 
-describe.each([service, inbox])("a suspect that is too large to park: $name", (setUp) => {
+describe.each([serviceBackend, inboxBackend])("a suspect that is too large to park: $name", (setUp) => {
   test("waits in place, and restarts neither shorten nor prolong its wait", async () => {
-    const r = rig();
-    const { crashes, options } = setUp(r);
+    const env = setupConsumer();
+    const { crashes, options } = setUp(env);
     await crashes(3);
-    sendUnparkable(r);
-    for (let n = 0; n < 3; n++) await runFor(r, 180, options);
-    r.expectEffects([]);
-    await runFor(r, 120, options);
-    r.expectEffects(["a"]);
-    r.expectDead([]);
+    sendUnparkable(env);
+    for (let n = 0; n < 3; n++) await runFor(env, 180, options);
+    env.expectEffects([]);
+    await runFor(env, 120, options);
+    env.expectEffects(["a"]);
+    env.expectDeadLetters([]);
   });
 
   test("is dead-lettered after a crash in its last try", async () => {
-    const r = rig();
-    const { crashes, options } = setUp(r);
+    const env = setupConsumer();
+    const { crashes, options } = setUp(env);
     await crashes(3);
-    sendUnparkable(r);
-    await runFor(r, 60, options);
-    await elapse(600);
-    await recordLastTry(r, "a");
+    sendUnparkable(env);
+    await runFor(env, 60, options);
+    await advanceSeconds(600);
+    await recordLastTry(env, "a");
     await crashes(1);
-    await runFor(r, 60, options);
-    r.expectEffects([]);
-    r.expectDead(["CRASHED"]);
+    await runFor(env, 60, options);
+    env.expectEffects([]);
+    env.expectDeadLetters(["CRASHED"]);
   });
 });
 
 test("a last try is recorded before it starts", async () => {
   const states: unknown[] = [];
-  const r = rig(() => states.push(...["/tried", ""].map((suffix) => r.server.lookup("orders", marker("a") + suffix).state)));
-  await crash(r, 3, ["a"]);
-  sendUnparkable(r);
-  await runFor(r, 60);
-  await crash(r, 1, [marker("a")]); // as if its release was lost, which is no further crash
-  await runFor(r, 600);
+  const env = setupConsumer(
+    () => states.push(...["/tried", ""].map((suffix) => env.server.lookup("orders", crashMarkerId("a") + suffix).state)),
+  );
+  await simulateCrashes(env, 3, ["a"]);
+  sendUnparkable(env);
+  await runFor(env, 60);
+  await simulateCrashes(env, 1, [crashMarkerId("a")]); // as if its release was lost, which does not count as another crash
+  await runFor(env, 600);
   expect(states).toEqual(["COMPLETED", "IN_PROGRESS"]);
 });
 
 test("a last try waits until it can be recorded", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
-  await r.claimElsewhere(`${marker("a")}/tried`); // the server refuses the worker's claim until this lease ends
-  r.broker.send(["a"], parkedSuspect, "parking");
-  r.start();
-  await elapse(25);
-  r.expectEffects([]);
-  await elapse(30);
-  r.expectEffects(["a"]);
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
+  await env.claimElsewhere(`${crashMarkerId("a")}/tried`); // the server refuses the worker's claim until this lease ends
+  env.broker.send(["a"], parkedSuspect, "parking");
+  env.start();
+  await advanceSeconds(25);
+  env.expectEffects([]);
+  await advanceSeconds(30);
+  env.expectEffects(["a"]);
 });
 
 test.each([
-  ["the copy finds the marker", false],
+  ["the parked copy finds the expired marker", false],
   ["the duplicate finds it", true],
 ])("a crash of a duplicate does not use up the last try: %s", async (_, isDetected) => {
-  const r = rig();
-  await crash(r, 4, ["a"]);
-  r.start();
-  if (isDetected) r.broker.send(["a"]);
-  await elapse(10);
-  r.broker.send(["a"], parkedSuspect, "parking");
-  await elapse(10);
-  r.expectEffects(["a"]);
-  r.expectDead([]);
+  const env = setupConsumer();
+  await simulateCrashes(env, 4, ["a"]);
+  env.start();
+  if (isDetected) env.broker.send(["a"]);
+  await advanceSeconds(10);
+  env.broker.send(["a"], parkedSuspect, "parking");
+  await advanceSeconds(10);
+  env.expectEffects(["a"]);
+  env.expectDeadLetters([]);
 });
 
 test("a redelivery of a parked suspect waits too", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
   for (let n = 0; n < 2; n++) {
-    r.broker.send(["a"]);
-    await runFor(r, 10);
+    env.broker.send(["a"]);
+    await runFor(env, 10);
   }
-  r.expectEffects([]);
-  expect(r.logged("message parked", "CRASHED")).toBe(2);
+  env.expectEffects([]);
+  expect(env.logCount("message parked", "CRASHED")).toBe(2);
 });
 
 test("a suspect does not run unprotected", async () => {
-  const r = rig();
-  r.server.consumer("orders", { onUnavailable: "FAIL_OPEN" });
-  r.start();
-  await elapse(1);
-  const outage = r.server.storeOutage();
-  r.broker.send(["a"], parkedSuspect, "parking");
-  await elapse(60);
-  r.broker.send(["b"]);
-  await elapse(60);
-  r.expectEffects(["b"]);
+  const env = setupConsumer();
+  env.server.consumer("orders", { onUnavailable: "FAIL_OPEN" });
+  env.start();
+  await advanceSeconds(1);
+  const outage = env.server.storeOutage();
+  env.broker.send(["a"], parkedSuspect, "parking");
+  await advanceSeconds(60);
+  env.broker.send(["b"]);
+  await advanceSeconds(60);
+  env.expectEffects(["b"]);
   outage.end();
-  await elapse(60);
-  r.expectEffects(["a", "b"]);
+  await advanceSeconds(60);
+  env.expectEffects(["a", "b"]);
 });
 
-test("a last try that outlasts its lease is no crash", async () => {
-  const r = rig(() => sleep(50_000));
-  r.broker.send(["a"], parkedSuspect, "parking");
-  r.start();
-  await elapse(35);
-  r.server.clock.advance(60_000);
-  r.broker.send(["a"], parkedSuspect, "parking");
-  await elapse(120);
-  r.expectBroker(2, 2, 0);
-  r.expectEffects(["a"]);
+test("a last try that outlasts its lease does not count as a crash", async () => {
+  const env = setupConsumer(() => sleep(50_000));
+  env.broker.send(["a"], parkedSuspect, "parking");
+  env.start();
+  await advanceSeconds(35);
+  env.server.clock.advance(60_000);
+  env.broker.send(["a"], parkedSuspect, "parking");
+  await advanceSeconds(120);
+  env.expectDeliveredAckedReleased(2, 2, 0);
+  env.expectEffects(["a"]);
 });
 
 test("a marker is released after an outage", async () => {
-  const r = rig(() => sleep(5000));
-  r.broker.send(["a"], parkedSuspect, "parking");
-  r.start();
-  await elapse(3);
-  const outage = r.server.storeOutage();
-  await elapse(60);
+  const env = setupConsumer(() => sleep(5000));
+  env.broker.send(["a"], parkedSuspect, "parking");
+  env.start();
+  await advanceSeconds(3);
+  const outage = env.server.storeOutage();
+  await advanceSeconds(60);
   outage.end();
-  await elapse(60);
-  expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");
+  await advanceSeconds(60);
+  expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("RELEASED");
 });
 
 // A suspect releases its grant while it waits for its turn. Another suspect's crash must not clear it.
-test("a suspicion outlasts the worker", async () => {
-  const r = rig(() => sleep(5000));
-  r.broker.limit = 100;
-  await crash(r, 2, ["a"]);
-  r.broker.send(["busy"]);
-  const { stop } = r.start();
-  await elapse(1);
-  r.broker.send(["a"]);
-  await elapse(1);
+test("a suspect still runs alone after a worker restart", async () => {
+  const env = setupConsumer(() => sleep(5000));
+  env.broker.limit = 100;
+  await simulateCrashes(env, 2, ["a"]);
+  env.broker.send(["busy"]);
+  const { stop } = env.start();
+  await advanceSeconds(1);
+  env.broker.send(["a"]);
+  await advanceSeconds(1);
   await stop();
-  r.expectEffects(["busy"]);
-  r.start();
-  await elapse(2);
-  expect(r.server.lookup("orders", marker("a")).state).toBe("IN_PROGRESS");
+  env.expectEffects(["busy"]);
+  env.start();
+  await advanceSeconds(2);
+  expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("IN_PROGRESS");
 });
 
-test("a verdict on other content does not stop a last try", async () => {
-  const r = rig();
-  const earlier = { consumer: "orders", id: `${marker("a")}/tried`, digests: [{ scheme: "length", value: Uint8Array.of(9) }] };
-  await Promise.all([r.client.do(earlier, () => undefined), elapse(1)]);
-  r.broker.send(["a"], parkedSuspect, "parking");
-  r.start();
-  await elapse(10);
-  r.expectEffects(["a"]);
+test("a crash record for other content does not prevent a last try", async () => {
+  const env = setupConsumer();
+  const earlier = {
+    consumer: "orders", id: `${crashMarkerId("a")}/tried`, digests: [{ scheme: "length", value: Uint8Array.of(9) }],
+  };
+  await Promise.all([env.client.do(earlier, () => undefined), advanceSeconds(1)]);
+  env.broker.send(["a"], parkedSuspect, "parking");
+  env.start();
+  await advanceSeconds(10);
+  env.expectEffects(["a"]);
 });
 
 // Another worker took the parked copy, and its last try failed without a crash.
 test("a worker does not park a suspect again from memory", async () => {
-  const r = rig();
-  const push = r.broker.push.bind(r.broker);
-  r.broker.push = (to, message) => (to === "parking" ? undefined : push(to, message));
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"]);
-  r.start({ retryPeriodMs });
-  await elapse(660);
-  r.broker.send(["a"]);
-  await elapse(10);
-  r.expectEffects(["a"]);
+  const env = setupConsumer();
+  const push = env.broker.push.bind(env.broker);
+  env.broker.push = (to, message) => (to === "parking" ? undefined : push(to, message));
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
+  env.start({ retryPeriodMs });
+  await advanceSeconds(660);
+  env.broker.send(["a"]);
+  await advanceSeconds(10);
+  env.expectEffects(["a"]);
 });

@@ -1,147 +1,150 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { withService } from "../../src/consumer.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { crash, marker, recordLastTry, suspectCopy } from "./crashes.js";
-import { elapse, never, rig } from "./rig.js";
+import { simulateCrashes, crashMarkerId, recordLastTry, parkedSuspectCopy } from "./crashes.js";
+import { advanceSeconds, hang, setupConsumer } from "./setup.js";
 
+// A suspect is a message that was running during repeated worker crashes. It is parked, and then gets one last try alone.
+// It is dead-lettered only if that try crashes too. A worker holds the event's crash marker during the try, so an expired
+// marker shows a crash.
 beforeEach(() => void vi.useFakeTimers());
 
-test("deploys during outages do not convict duplicates", async () => {
-  const r = rig();
-  r.broker.limit = 100;
-  await crash(r, 3, ["a"]);
-  const held: { headers: Readonly<Record<string, string>> }[] = [suspectCopy("1f"), suspectCopy("2e")];
+test("deploys during outages do not dead-letter duplicates of a suspect", async () => {
+  const env = setupConsumer();
+  env.broker.limit = 100;
+  await simulateCrashes(env, 3, ["a"]);
+  const held: { headers: Readonly<Record<string, string>> }[] = [parkedSuspectCopy("1f"), parkedSuspectCopy("2e")];
   for (let n = 0; n < 2; n++) {
-    const [client, outages] = [r.server.client(), [] as { end(): void }[]];
+    const [client, outages] = [env.server.client(), [] as { end(): void }[]];
     const handler = withService(client, async (_message, _grant, signal) => {
-      outages.push(r.server.storeOutage());
+      outages.push(env.server.storeOutage());
       await sleep(Infinity, signal);
       signal.throwIfAborted();
     });
-    r.broker.send(["a"], held.shift(), "parking");
-    const { stop } = r.start({ handler });
-    await elapse(60);
+    env.broker.send(["a"], held.shift(), "parking");
+    const { stop } = env.start({ handler });
+    await advanceSeconds(60);
     await stop();
-    await Promise.all([client.close().catch(() => undefined), elapse(30)]);
+    await Promise.all([client.close().catch(() => undefined), advanceSeconds(30)]);
     expect(outages).toHaveLength(1);
     outages[0]?.end();
-    held.push(...r.broker.queues.parking.splice(0));
+    held.push(...env.broker.queues.parking.splice(0));
   }
-  r.broker.send(["a"], held[0], "parking");
-  r.start();
-  await elapse(300);
-  r.expectDead([]);
-  r.expectEffects(["a"]);
+  env.broker.send(["a"], held[0], "parking");
+  env.start();
+  await advanceSeconds(300);
+  env.expectDeadLetters([]);
+  env.expectEffects(["a"]);
 });
 
-test("a worker's own lost release does not convict a suspect", async () => {
-  const r = rig();
+test("a worker's own lost release does not count as a crash of the last try", async () => {
+  const env = setupConsumer();
   const outages: { end(): void }[] = [];
   // The outage must not open the breaker of r.client.
-  const handler = withService(r.server.client(), async ({ id }, _, signal) => {
+  const handler = withService(env.server.client(), async ({ id }, _, signal) => {
     if (outages.length === 0) {
-      outages.push(r.server.storeOutage());
+      outages.push(env.server.storeOutage());
       await sleep(Infinity, signal);
     }
     signal.throwIfAborted();
-    r.effects.push(id);
+    env.effects.push(id);
   });
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"], suspectCopy("1f"), "parking");
-  r.start({ handler });
-  await elapse(60);
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
+  env.start({ handler });
+  await advanceSeconds(60);
   outages[0]?.end();
-  await r.claimElsewhere(marker("a")); // as if the release did not arrive
-  await elapse(300);
-  r.expectDead([]);
-  r.expectEffects(["a"]);
+  await env.claimElsewhere(crashMarkerId("a")); // as if the release did not arrive
+  await advanceSeconds(300);
+  env.expectDeadLetters([]);
+  env.expectEffects(["a"]);
 });
 
-test("a deploy before the last try runs does not convict a suspect", async () => {
-  const r = rig();
-  r.broker.limit = 100;
-  await crash(r, 3, ["a"]);
-  await r.claimElsewhere(`${marker("a")}/tried1fx0`); // the worker gets no confirmation of its verdict
-  r.broker.send(["a"], suspectCopy("1f"), "parking");
-  const { stop } = r.start();
-  await elapse(10);
+test("a deploy before the last try runs does not use it up", async () => {
+  const env = setupConsumer();
+  env.broker.limit = 100;
+  await simulateCrashes(env, 3, ["a"]);
+  await env.claimElsewhere(`${crashMarkerId("a")}/tried1fx0`); // the worker gets no confirmation of its crash record
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
+  const { stop } = env.start();
+  await advanceSeconds(10);
   await stop();
-  r.expectEffects([]);
-  await crash(r, 1, ["a", marker("a")]); // as if its releases were lost
-  await recordLastTry(r, "a", "1fx0");
-  r.start();
-  await elapse(60);
-  r.expectEffects(["a"]);
+  env.expectEffects([]);
+  await simulateCrashes(env, 1, ["a", crashMarkerId("a")]); // as if its releases were lost
+  await recordLastTry(env, "a", "1fx0");
+  env.start();
+  await advanceSeconds(60);
+  env.expectEffects(["a"]);
 });
 
-// A neighbour's crash would count against the last try.
-test.each([0, 1, 2])("a slow last try has no neighbour that was interrupted %i times", async (crashes) => {
+// Another message's crash would count against the last try.
+test.each([0, 1, 2])("a slow last try never overlaps with messages that were interrupted %i times", async (crashes) => {
   let running = 0;
-  const company: number[] = [];
-  const r = rig(async ({ id }) => {
+  const concurrentRuns: number[] = [];
+  const env = setupConsumer(async ({ id }) => {
     const before = running++;
     await sleep(120_000);
     running--;
-    if (id === "a") company.push(before, running);
+    if (id === "a") concurrentRuns.push(before, running);
   });
-  await crash(r, 3, ["a"]);
-  await crash(r, crashes, ["early", "late"]);
-  r.broker.send(["early"]);
-  r.start();
-  await elapse(10);
-  r.broker.send(["a"], suspectCopy("1f"), "parking");
-  await elapse(130);
-  r.broker.send(["late"]);
-  await elapse(300);
-  expect(company).toEqual([0, 0]);
-  r.expectEffects(["a", "early", "late"]);
+  await simulateCrashes(env, 3, ["a"]);
+  await simulateCrashes(env, crashes, ["early", "late"]);
+  env.broker.send(["early"]);
+  env.start();
+  await advanceSeconds(10);
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
+  await advanceSeconds(130);
+  env.broker.send(["late"]);
+  await advanceSeconds(300);
+  expect(concurrentRuns).toEqual([0, 0]);
+  env.expectEffects(["a", "early", "late"]);
 });
 
 test("a hung last try blocks others only for the stall timeout", async () => {
-  const r = rig(({ id }) => id === "a" && never());
-  r.broker.send(["a"], suspectCopy("1f"), "parking");
-  r.start({ stallTimeoutMs: 60_000 });
-  await elapse(5);
-  r.broker.send(["b"]);
-  await elapse(50);
-  r.expectEffects([]);
-  await elapse(10);
-  r.expectEffects(["b"]);
+  const env = setupConsumer(({ id }) => id === "a" && hang());
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
+  env.start({ stallTimeoutMs: 60_000 });
+  await advanceSeconds(5);
+  env.broker.send(["b"]);
+  await advanceSeconds(50);
+  env.expectEffects([]);
+  await advanceSeconds(10);
+  env.expectEffects(["b"]);
 });
 
 test("a hung suspect blocks others briefly before its last try", async () => {
-  const r = rig(({ id }) => id === "hung" && never());
-  await crash(r, 2, ["hung"]);
-  r.broker.send(["hung"]);
-  r.start();
-  await elapse(1);
-  r.broker.send(["b"]);
-  await elapse(31);
-  r.expectEffects(["b"]);
+  const env = setupConsumer(({ id }) => id === "hung" && hang());
+  await simulateCrashes(env, 2, ["hung"]);
+  env.broker.send(["hung"]);
+  env.start();
+  await advanceSeconds(1);
+  env.broker.send(["b"]);
+  await advanceSeconds(31);
+  env.expectEffects(["b"]);
 });
 
 test("a dead letter that is published again runs", async () => {
-  const r = rig();
-  await recordLastTry(r, "a");
-  await crash(r, 4, ["a"]);
-  r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
-  r.start();
-  await elapse(10);
-  r.expectDead(["CRASHED"]);
-  r.broker.send(["a"]);
-  await elapse(10);
-  r.expectEffects(["a"]);
+  const env = setupConsumer();
+  await recordLastTry(env, "a");
+  await simulateCrashes(env, 4, ["a"]);
+  env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
+  env.start();
+  await advanceSeconds(10);
+  env.expectDeadLetters(["CRASHED"]);
+  env.broker.send(["a"]);
+  await advanceSeconds(10);
+  env.expectEffects(["a"]);
 });
 
 test("a crash marker that another worker holds postpones the run without pausing the worker", async () => {
-  const r = rig();
-  await crash(r, 2, ["a"]);
-  await r.claimElsewhere(marker("a"));
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(10);
-  r.expectEffects([]);
-  expect(r.logged("fetching paused")).toBe(0);
-  await elapse(60);
-  expect(r.broker.counts.acked).toBeGreaterThan(0);
+  const env = setupConsumer();
+  await simulateCrashes(env, 2, ["a"]);
+  await env.claimElsewhere(crashMarkerId("a"));
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(10);
+  env.expectEffects([]);
+  expect(env.logCount("fetching paused")).toBe(0);
+  await advanceSeconds(60);
+  expect(env.broker.counts.acked).toBeGreaterThan(0);
 });

@@ -5,129 +5,134 @@ import { retryable } from "../../src/index.js";
 import { attemptCounter } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
-import { crash, marker, recordLastTry, suspectCopy } from "./crashes.js";
-import { elapse, failing, never, numbered, rig } from "./rig.js";
+import { simulateCrashes, crashMarkerId, recordLastTry, parkedSuspectCopy } from "./crashes.js";
+import { advanceSeconds, failingHandler, hang, numberedIds, setupConsumer } from "./setup.js";
 
+// Tests crash-loop detection. A message that was running during a worker crash is a suspect, and runs alone.
+// After three crashes it is parked until its last try, and a crash in that try dead-letters it. A worker holds the event's
+// crash marker while a suspect runs, and shares its decisions in crash records.
 beforeEach(() => void vi.useFakeTimers());
 
 test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
-  const r = rig();
+  const env = setupConsumer();
   let running = 0;
   const suspects: unknown[] = [];
-  const handler = withService(r.client, async ({ id }, grant) => {
+  const handler = withService(env.client, async ({ id }, grant) => {
     const before = running++;
     await sleep(100);
     running--;
     if (id.startsWith("s")) suspects.push([before, running, !grant.unprotected && grant.takeover]);
   });
-  await crash(r, crashes, numbered("s", 8));
-  r.broker.expires = false;
-  r.broker.send([...numbered("s", 8), ...numbered("z", 50)]);
-  const { consumer } = r.start({ handler, retryPeriodMs: 1000 });
-  await elapse(15);
-  expect(suspects).toEqual(numbered("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));
+  await simulateCrashes(env, crashes, numberedIds("s", 8));
+  env.broker.expires = false;
+  env.broker.send([...numberedIds("s", 8), ...numberedIds("z", 50)]);
+  const { consumer } = env.start({ handler, retryPeriodMs: 1000 });
+  await advanceSeconds(15);
+  expect(suspects).toEqual(numberedIds("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));
   expect(consumer.stats()).toMatchObject({ applied: 58, failures: 0, parked: crashes === 4 ? 8 : 0 });
 });
 
 test("a crash after parking ends in a dead letter, which a replay runs", async () => {
-  const r = rig();
-  r.broker.settings = { warnings: [], replay: true };
-  await recordLastTry(r, "a");
-  await crash(r, 4, ["a"]);
-  r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
-  const { consumer } = r.start();
-  await elapse(2);
-  r.expectEffects([]);
-  r.expectDead(["CRASHED"]);
-  await Promise.all([consumer.replay(), elapse(5)]);
-  r.expectEffects(["a"]);
+  const env = setupConsumer();
+  env.broker.settings = { warnings: [], replay: true };
+  await recordLastTry(env, "a");
+  await simulateCrashes(env, 4, ["a"]);
+  env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
+  const { consumer } = env.start();
+  await advanceSeconds(2);
+  env.expectEffects([]);
+  env.expectDeadLetters(["CRASHED"]);
+  await Promise.all([consumer.replay(), advanceSeconds(5)]);
+  env.expectEffects(["a"]);
 });
 
 test("restarts during an outage are not crashes", async () => {
-  const fail = failing("", 700, new Error("database down"));
-  const r = rig((message) => sleep(3000).then(() => fail(message))); // outlasts the marker's lease
-  r.broker.limit = 20;
-  r.broker.expires = false;
-  r.broker.send(numbered("e", 6));
+  const fail = failingHandler("", 700, new Error("database down"));
+  const env = setupConsumer((message) => sleep(3000).then(() => fail(message))); // outlasts the marker's lease
+  env.broker.limit = 20;
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", 6));
   for (let n = 0; n < 4; n++) {
-    const { consumer, stop } = r.start({ maxAttempts: 5 });
-    await elapse(180);
+    const { consumer, stop } = env.start({ maxAttempts: 5 });
+    await advanceSeconds(180);
     expect(await stop()).toBeUndefined();
     expect(consumer.stats().parked).toBe(0);
   }
-  r.expectEffects(numbered("e", 6));
+  env.expectEffects(numberedIds("e", 6));
 });
 
-test("a replay passes a dead letter that crashed it", async () => {
-  const r = rig();
-  r.broker.settings = { warnings: [], replay: true };
-  r.broker.send(["注文", "b"], {}, "deadLetter");
-  await crash(r, 2, ["注文"]);
-  await crash(r, 1, ["注文", `${marker("注文")}/replay`]);
-  const [result] = await Promise.all([r.start().consumer.replay(), elapse(5)]);
+test("a replay skips a dead letter that crashed an earlier replay", async () => {
+  const env = setupConsumer();
+  env.broker.settings = { warnings: [], replay: true };
+  env.broker.send(["注文", "b"], {}, "deadLetter");
+  await simulateCrashes(env, 2, ["注文"]);
+  await simulateCrashes(env, 1, ["注文", `${crashMarkerId("注文")}/replay`]);
+  const [result] = await Promise.all([env.start().consumer.replay(), advanceSeconds(5)]);
   expect(result).toEqual({ replayed: 1, failed: 1, parked: 0, kept: 0 });
-  r.expectDead(["CRASHED"]);
+  env.expectDeadLetters(["CRASHED"]);
 });
 
 // A worker would dead-letter a message that is published again, without a run, if it saw a replay's crash.
 test("a replay has its own marker", async () => {
   const states: string[] = [];
-  const r = rig(() => states.push(...["", "/replay"].map((suffix) => r.server.lookup("orders", marker("a") + suffix).state)));
-  r.broker.settings = { warnings: [], replay: true };
-  r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "deadLetter");
-  await Promise.all([r.start().consumer.replay(), elapse(5)]);
+  const env = setupConsumer(
+    () => states.push(...["", "/replay"].map((suffix) => env.server.lookup("orders", crashMarkerId("a") + suffix).state)),
+  );
+  env.broker.settings = { warnings: [], replay: true };
+  env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "deadLetter");
+  await Promise.all([env.start().consumer.replay(), advanceSeconds(5)]);
   expect(states).toEqual(["ABSENT", "IN_PROGRESS"]);
 });
 
-test("a move settles before the next isolated run", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
-  await crash(r, 2, ["b"]);
-  r.start({ maxAttempts: 5 });
-  await elapse(1); // a new worker's first takeovers wait for the parked copies
-  r.broker.send(["a", "b"], { key: "k" });
-  await elapse(0.9);
-  r.expectEffects([]);
-  await elapse(1);
-  r.expectEffects(["a", "b"]);
+test("parking a suspect finishes before the next suspect runs", async () => {
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
+  await simulateCrashes(env, 2, ["b"]);
+  env.start({ maxAttempts: 5 });
+  await advanceSeconds(1); // a new worker's first takeovers wait for the parked copies
+  env.broker.send(["a", "b"], { key: "k" });
+  await advanceSeconds(0.9);
+  env.expectEffects([]);
+  await advanceSeconds(1);
+  env.expectEffects(["a", "b"]);
 });
 
-test("duplicates share the verdict", async () => {
-  const r = rig();
-  await recordLastTry(r, "a", "1fx0");
-  await crash(r, 4, ["a"]);
-  r.broker.send(["a"], suspectCopy("1f"), "parking"); // it caused the last crash
-  r.start({ retryPeriodMs: 30_000 });
-  await elapse(5);
-  r.broker.send(["a"], suspectCopy("2e"), "parking");
-  await elapse(60);
-  r.expectEffects([]);
-  r.expectDead(["CRASHED", "CRASHED"]);
+test("duplicates are dead-lettered too after a crash in the last try", async () => {
+  const env = setupConsumer();
+  await recordLastTry(env, "a", "1fx0");
+  await simulateCrashes(env, 4, ["a"]);
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking"); // it caused the last crash
+  env.start({ retryPeriodMs: 30_000 });
+  await advanceSeconds(5);
+  env.broker.send(["a"], parkedSuspectCopy("2e"), "parking");
+  await advanceSeconds(60);
+  env.expectEffects([]);
+  env.expectDeadLetters(["CRASHED", "CRASHED"]);
 });
 
 // The worker that ran another copy's last try may have stopped in an outage, without releasing the marker.
 test.each([true, false])("a duplicate gets its own last try (parked: %s)", async (isParked) => {
-  const r = rig();
-  await recordLastTry(r, "a");
-  await recordLastTry(r, "a", "1fx0");
-  await crash(r, 4, ["a"]);
-  if (isParked) r.broker.send(["a"], suspectCopy("2e"), "parking");
-  else r.broker.send(["a"]);
-  r.start({ retryPeriodMs: 30_000 });
-  await elapse(120);
-  r.expectEffects(["a"]);
-  r.expectDead([]);
+  const env = setupConsumer();
+  await recordLastTry(env, "a");
+  await recordLastTry(env, "a", "1fx0");
+  await simulateCrashes(env, 4, ["a"]);
+  if (isParked) env.broker.send(["a"], parkedSuspectCopy("2e"), "parking");
+  else env.broker.send(["a"]);
+  env.start({ retryPeriodMs: 30_000 });
+  await advanceSeconds(120);
+  env.expectEffects(["a"]);
+  env.expectDeadLetters([]);
 });
 
 test("hung handlers do not prolong the isolation", async () => {
-  const r = rig(({ id }) => id.startsWith("hung") && never());
-  await crash(r, 1, ["a", ...numbered("hung", 4)]);
-  r.broker.send(["hung", ...numbered("hung", 4), "a"]);
-  r.start();
-  await elapse(1);
-  r.broker.send(["b"]);
-  await elapse(15);
-  r.expectEffects(["a", "b"]);
+  const env = setupConsumer(({ id }) => id.startsWith("hung") && hang());
+  await simulateCrashes(env, 1, ["a", ...numberedIds("hung", 4)]);
+  env.broker.send(["hung", ...numberedIds("hung", 4), "a"]);
+  env.start();
+  await advanceSeconds(1);
+  env.broker.send(["b"]);
+  await advanceSeconds(15);
+  env.expectEffects(["a", "b"]);
 });
 
 function fakeInbox(count: number) {
@@ -139,138 +144,139 @@ function fakeInbox(count: number) {
   return { handler: withInbox(inbox, pool, () => undefined), count: () => count };
 }
 
+// An inbox counts unfinished attempts in its database, instead of using crash markers.
 test.each([
   [1, { applied: 1, parked: 0 }],
   [3, { applied: 1, parked: 1 }],
   [4, { applied: 0, parked: 1, deadLettered: 1 }],
-])("an inbox event with %i unfinished attempts", async (unfinished, stats) => {
-  const r = rig();
+])("an inbox event with %i unfinished attempts runs alone, is parked or is dead-lettered", async (unfinished, stats) => {
+  const env = setupConsumer();
   const { handler, count } = fakeInbox(unfinished);
-  r.broker.firstCount = 2;
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ handler, maxAttempts: 5 });
-  await elapse(2);
+  env.broker.firstCount = 2;
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ handler, maxAttempts: 5 });
+  await advanceSeconds(2);
   expect(consumer.stats()).toMatchObject(stats);
-  expect(r.logged("runs alone")).toBeGreaterThan(0);
+  expect(env.logCount("runs alone")).toBeGreaterThan(0);
   expect(count()).toBe(0);
 });
 
 test("duplicates in an inbox are not crashes", async () => {
-  const r = rig();
-  r.broker.firstCount = 2;
-  r.broker.send(["a", "a", "a"]);
-  r.start({ handler: fakeInbox(0).handler });
-  await elapse(5);
-  r.expectBroker(3, 3, 0);
-  expect(r.logged("runs alone")).toBe(0);
+  const env = setupConsumer();
+  env.broker.firstCount = 2;
+  env.broker.send(["a", "a", "a"]);
+  env.start({ handler: fakeInbox(0).handler });
+  await advanceSeconds(5);
+  env.expectDeliveredAckedReleased(3, 3, 0);
+  expect(env.logCount("runs alone")).toBe(0);
 });
 
 // A record keeps the policy of its first claim, so an event and its marker can differ.
 test("a crash loop is detected after a switch to HOLD", async () => {
-  const r = rig();
-  await crash(r, 2, ["a"]);
-  r.server.consumer("orders", { hold: true });
-  await crash(r, 1, ["a", marker("a")]);
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(60);
-  r.expectEffects([]);
-  expect(r.logged("message parked", "CRASHED")).toBe(1);
+  const env = setupConsumer();
+  await simulateCrashes(env, 2, ["a"]);
+  env.server.consumer("orders", { hold: true });
+  await simulateCrashes(env, 1, ["a", crashMarkerId("a")]);
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(60);
+  env.expectEffects([]);
+  expect(env.logCount("message parked", "CRASHED")).toBe(1);
 });
 
-test("a suspect does not run while the store has no room for its marker", async () => {
-  const r = rig();
-  await crash(r, 2, ["a"]);
+test("a suspect does not run while the store is too full for its marker", async () => {
+  const env = setupConsumer();
+  await simulateCrashes(env, 2, ["a"]);
   let full = true;
-  const claim = r.client.claim.bind(r.client); // the loop claims only markers this way
-  r.client.claim = (...args) => (full ? Promise.reject(new Error("the store is full")) : claim(...args));
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(60);
-  r.expectEffects([]);
+  const claim = env.client.claim.bind(env.client); // the loop claims only markers this way
+  env.client.claim = (...args) => (full ? Promise.reject(new Error("the store is full")) : claim(...args));
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(60);
+  env.expectEffects([]);
   full = false;
-  await elapse(60);
-  r.expectEffects(["a"]);
-  r.expectDead([]);
+  await advanceSeconds(60);
+  env.expectEffects(["a"]);
+  env.expectDeadLetters([]);
 });
 
 test("a suspect runs again after the retry period", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
-  r.broker.expires = false;
-  r.broker.send(["a"]);
-  r.start({ retryPeriodMs: 600_000 });
-  await elapse(540);
-  r.expectEffects([]);
-  await elapse(120);
-  r.expectEffects(["a"]);
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.expires = false;
+  env.broker.send(["a"]);
+  env.start({ retryPeriodMs: 600_000 });
+  await advanceSeconds(540);
+  env.expectEffects([]);
+  await advanceSeconds(120);
+  env.expectEffects(["a"]);
 });
 
-test("a marker that expired before the parking is no further crash", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"]);
-  r.start({ retryPeriodMs: 120_000 });
-  await elapse(10);
-  await r.claimElsewhere(marker("a")); // as if its release was lost
-  await elapse(120);
-  r.expectEffects(["a"]);
+test("a marker that expired before the parking does not count as another crash", async () => {
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
+  env.start({ retryPeriodMs: 120_000 });
+  await advanceSeconds(10);
+  await env.claimElsewhere(crashMarkerId("a")); // as if its release was lost
+  await advanceSeconds(120);
+  env.expectEffects(["a"]);
 });
 
 test("a duplicate of a parked suspect gets no run on another worker", async () => {
-  const r = rig();
-  await recordLastTry(r, "a");
-  await crash(r, 4, ["a"]);
+  const env = setupConsumer();
+  await recordLastTry(env, "a");
+  await simulateCrashes(env, 4, ["a"]);
   for (let n = 0; n < 2; n++) {
-    r.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
-    const { stop } = r.start();
-    await elapse(10);
+    env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
+    const { stop } = env.start();
+    await advanceSeconds(10);
     await stop();
   }
-  r.expectEffects([]);
-  r.expectDead(["CRASHED", "CRASHED"]);
+  env.expectEffects([]);
+  env.expectDeadLetters(["CRASHED", "CRASHED"]);
 });
 
 test("a duplicate of a waiting suspect waits too", async () => {
-  const r = rig();
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"]);
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
   for (let n = 0; n < 2; n++) {
-    const { stop } = r.start();
-    await elapse(10);
+    const { stop } = env.start();
+    await advanceSeconds(10);
     await stop();
-    r.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
+    env.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
   }
-  r.expectEffects([]);
-  expect(r.broker.counts.acked).toBe(2);
+  env.expectEffects([]);
+  expect(env.broker.counts.acked).toBe(2);
 });
 
-test("the verdict on a suspect ends with the period", async () => {
-  const r = rig();
-  r.server.clock.advance(86_400_000); // the store's clock must not matter
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"]);
-  const { stop } = r.start({ retryPeriodMs: 120_000 });
-  await elapse(10);
+test("a duplicate of a parked suspect runs once the retry period has passed", async () => {
+  const env = setupConsumer();
+  env.server.clock.advance(86_400_000); // the store's clock must not matter
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
+  const { stop } = env.start({ retryPeriodMs: 120_000 });
+  await advanceSeconds(10);
   await stop();
-  await elapse(120);
-  r.broker.queues.parking.length = 0; // only the duplicate may run the event
-  r.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
-  r.start({ retryPeriodMs: 120_000 });
-  await elapse(10);
-  r.expectEffects(["a"]);
+  await advanceSeconds(120);
+  env.broker.queues.parking.length = 0; // only the duplicate may run the event
+  env.broker.send(["a"], { headers: { "warifu-reason": "DELIVERY_LIMIT" } }, "parking");
+  env.start({ retryPeriodMs: 120_000 });
+  await advanceSeconds(10);
+  env.expectEffects(["a"]);
 });
 
-test("a verdict in doubt needs no operator", async () => {
-  const r = rig();
-  const verdict = `${marker("a")}/parked`;
-  await crash(r, 3, ["a"]);
-  r.server.consumer("orders", { hold: true });
-  await crash(r, 1, [verdict]);
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(10);
-  expect(r.server.lookup("orders", verdict).state).toBe("COMPLETED");
+test("a crash record in doubt is completed without an operator", async () => {
+  const env = setupConsumer();
+  const crashRecordId = `${crashMarkerId("a")}/parked`;
+  await simulateCrashes(env, 3, ["a"]);
+  env.server.consumer("orders", { hold: true });
+  await simulateCrashes(env, 1, [crashRecordId]);
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(10);
+  expect(env.server.lookup("orders", crashRecordId).state).toBe("COMPLETED");
 });
 
 // An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
@@ -279,59 +285,59 @@ test.each([
   ["a time is required", true, 0],
 ])("a crash loop of an old event is detected: %s", async (_, eventTimeRequired, clockLagMs) => {
   const states: unknown[] = [];
-  const r = rig(() => {
-    states.push(r.server.lookup("orders", marker("a")).state);
+  const env = setupConsumer(() => {
+    states.push(env.server.lookup("orders", crashMarkerId("a")).state);
     throw retryable("failed");
   });
-  r.server.clock.advance(clockLagMs);
+  env.server.clock.advance(clockLagMs);
   const sent = new Date(Date.now() + clockLagMs);
-  r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
+  env.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
   for (let n = 0; n < 5; n++) {
-    await r.claimElsewhere("a");
-    await elapse(1800);
+    await env.claimElsewhere("a");
+    await advanceSeconds(1800);
   }
-  r.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000, eventTimeRequired });
-  const { controller } = r.start({ time: () => sent });
-  await elapse(1);
-  r.broker.send(["a"]);
-  await elapse(0.4);
+  env.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000, eventTimeRequired });
+  const { controller } = env.start({ time: () => sent });
+  await advanceSeconds(1);
+  env.broker.send(["a"]);
+  await advanceSeconds(0.4);
   controller.abort();
-  await elapse(1);
+  await advanceSeconds(1);
   expect(states).toEqual(["IN_PROGRESS"]);
   const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
-  const claims = ["a", marker("a")].map((id) => r.client.claim({ consumer: "orders", id, digests, time: new Date() }));
-  await Promise.all([...claims, elapse(31)]);
-  r.broker.send(["a"]);
-  r.start({ time: () => sent });
-  await elapse(10);
-  expect(r.server.lookup("orders", `${marker("a")}/parked`).state).toBe("COMPLETED");
+  const claims = ["a", crashMarkerId("a")].map((id) => env.client.claim({ consumer: "orders", id, digests, time: new Date() }));
+  await Promise.all([...claims, advanceSeconds(31)]);
+  env.broker.send(["a"]);
+  env.start({ time: () => sent });
+  await advanceSeconds(10);
+  expect(env.server.lookup("orders", `${crashMarkerId("a")}/parked`).state).toBe("COMPLETED");
 });
 
 test.each([
   ["finished", false, { retryPeriodMs: 60_000 }],
   ["cancelled", true, { retryPeriodMs: 60_000 }],
   ["cancelled, without a period", true, { maxAttempts: 5 }],
-])("a deploy during an outage does not convict a suspect: %s", async (_, losesLease, options) => {
-  const r = rig();
-  const first = r.server.client();
+])("a deploy during an outage does not dead-letter a suspect: %s", async (_, losesLease, options) => {
+  const env = setupConsumer();
+  const first = env.server.client();
   const outages: { end(): void }[] = [];
   const handler = withService(first, async (_message, _grant, signal) => {
-    outages.push(r.server.storeOutage());
+    outages.push(env.server.storeOutage());
     if (losesLease) await sleep(Infinity, signal);
     signal.throwIfAborted();
   });
-  r.broker.limit = 100;
-  await crash(r, 3, ["a"]);
-  r.broker.send(["a"]);
-  const { stop } = r.start({ handler, ...options });
-  await elapse(130);
+  env.broker.limit = 100;
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
+  const { stop } = env.start({ handler, ...options });
+  await advanceSeconds(130);
   await stop();
-  await Promise.all([first.close().catch(() => undefined), elapse(30)]);
+  await Promise.all([first.close().catch(() => undefined), advanceSeconds(30)]);
   expect(outages).toHaveLength(1);
   outages[0]?.end();
-  r.start(options);
-  await elapse(300);
-  r.expectDead([]);
-  expect((await Promise.all([r.client.lookup("orders", "a"), elapse(1)]))[0].state).toBe("COMPLETED");
-  if (losesLease) r.expectEffects(["a"]); // or else the first run's completion may have been carried
+  env.start(options);
+  await advanceSeconds(300);
+  env.expectDeadLetters([]);
+  expect((await Promise.all([env.client.lookup("orders", "a"), advanceSeconds(1)]))[0].state).toBe("COMPLETED");
+  if (losesLease) env.expectEffects(["a"]); // or else the first run's completion may have been carried
 });

@@ -3,6 +3,7 @@ import { debezium, jsonField, type Message } from "../../src/consumer.js";
 import { hex, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
 
+// Checks the event ID, time and digest of Debezium change events against the shared vectors.
 const input = { name: "string", origin: "string", key: "string", body: "string" } as const;
 const { changes, skipped, refused } = loadVectors("debezium.json", {
   changes: { ...input, id: "string", digest: "string", time: "string" },

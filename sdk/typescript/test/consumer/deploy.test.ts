@@ -4,18 +4,19 @@ import { ConfigError, permanent, withService } from "../../src/consumer.js";
 import { decodeCompletion, encodeCompletion } from "../../src/consumer/carried-completion.js";
 import type { Completion } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, failing, FakeBroker, numbered, rig } from "./rig.js";
+import { advanceSeconds, failingHandler, FakeBroker, numberedIds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
-type Rig = ReturnType<typeof rig>;
+type Env = ReturnType<typeof setupConsumer>;
 const text = (bytes: unknown) => Buffer.from(bytes as Uint8Array).toString();
 
-async function settled<T>(call: Promise<T>) {
-  await elapse(0.1);
+async function resolveSoon<T>(call: Promise<T>) {
+  await advanceSeconds(0.1);
   return call;
 }
 
+// A worker that stops during an outage parks each unrecorded completion in a message header, for the next worker to record.
 test("carried completions match the vectors", () => {
   const file = new URL("../../../vectors/consumer/completions.json", import.meta.url);
   const { valid, invalid } = JSON.parse(readFileSync(file, "utf8")) as {
@@ -33,22 +34,22 @@ test("carried completions match the vectors", () => {
 
 describe("a restart during an outage", () => {
   /** Runs the events on a worker that loses Warifu for good before they finish. Returns the next worker's handler. */
-  async function stopInOutage(r: Rig, done: Completion, ids: string[]) {
-    const link = r.server.newLink();
+  async function stopInOutage(env: Env, done: Completion, ids: string[]) {
+    const link = env.server.newLink();
     const client = link.client();
     const handle = async ({ id }: { id: string }) => {
       await sleep(2000);
-      r.effects.push(id);
+      env.effects.push(id);
       return done;
     };
-    r.broker.limit = 100;
-    r.broker.send(ids);
-    const { stop } = r.start({ handler: withService(client, handle) });
-    await elapse(1);
+    env.broker.limit = 100;
+    env.broker.send(ids);
+    const { stop } = env.start({ handler: withService(client, handle) });
+    await advanceSeconds(1);
     link.unavailable(0);
-    await elapse(3);
+    await advanceSeconds(3);
     await stop();
-    return withService(r.client, handle);
+    return withService(env.client, handle);
   }
 
   const result = { body: "paid", contentType: "text/plain", metadata: { k: "v" } };
@@ -56,193 +57,200 @@ describe("a restart during an outage", () => {
     { name: "regrant", done: result, want: result },
     { name: "hold", hold: true, done: result, want: result },
     { name: "rejected", done: { outcome: "REJECTED" as const }, want: { outcome: "REJECTED" } },
-    { name: "no room for a result", headerRoom: 1000, done: { body: "x".repeat(2000) }, want: { body: "", omitted: "TOO_LARGE" } },
+    {
+      name: "no header space for the result",
+      headerRoom: 1000,
+      done: { body: "x".repeat(2000) },
+      want: { body: "", omitted: "TOO_LARGE" },
+    },
   ])("repeats no effect: $name", async ({ done, want, hold = false, headerRoom = Infinity }) => {
-    const r = rig();
-    r.server.consumer("orders", { hold });
-    r.broker.headerRoom = headerRoom;
-    r.start({ handler: await stopInOutage(r, done, ["a", "b", "a"]) });
+    const env = setupConsumer();
+    env.server.consumer("orders", { hold });
+    env.broker.headerRoom = headerRoom;
+    env.start({ handler: await stopInOutage(env, done, ["a", "b", "a"]) });
     await vi.waitFor(async () => {
-      await elapse(1); // the hash of an omitted body is computed off the fake clock
-      expect(r.broker.counts.acked + r.broker.counts.released).toBe(r.broker.counts.delivered);
+      await advanceSeconds(1); // the hash of an omitted body is computed off the fake clock
+      expect(env.broker.counts.acked + env.broker.counts.released).toBe(env.broker.counts.delivered);
     });
-    r.expectEffects(["a", "b"]);
-    const { stored } = await settled(r.client.lookup("orders", "a"));
+    env.expectEffects(["a", "b"]);
+    const { stored } = await resolveSoon(env.client.lookup("orders", "a"));
     expect({ ...stored, body: text(stored?.body) }).toMatchObject(want);
-    expect(r.logged("not recorded")).toBe(0);
+    expect(env.logCount("not recorded")).toBe(0);
   });
 
   test("does not let a duplicate overtake the completion", async () => {
-    const r = rig();
-    const handler = await stopInOutage(r, result, ["a"]);
-    const parked = r.broker.queues.parking.pop()!;
-    r.broker.send(["a"]);
-    r.start({ handler });
-    await elapse(0.5);
-    r.broker.push("parking", parked);
-    await elapse(60);
-    r.expectEffects(["a"]);
-    expect(await settled(r.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
+    const env = setupConsumer();
+    const handler = await stopInOutage(env, result, ["a"]);
+    const parked = env.broker.queues.parking.pop()!;
+    env.broker.send(["a"]);
+    env.start({ handler });
+    await advanceSeconds(0.5);
+    env.broker.push("parking", parked);
+    await advanceSeconds(60);
+    env.expectEffects(["a"]);
+    expect(await resolveSoon(env.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
   });
 
   test.each([0, 20])("finds the completion behind copies that are not due, for a duplicate after %i s", async (seconds) => {
-    const r = rig();
-    const handler = await stopInOutage(r, result, ["a"]);
-    const carrier = r.broker.queues.parking.pop()!;
-    r.broker.send(numbered("e", 150), { headers: { "warifu-retry-at": "99999999999999" } }, "parking");
-    r.broker.push("parking", carrier);
-    r.start({ handler });
-    await elapse(seconds);
-    r.broker.send(["a"]);
-    await elapse(20);
-    r.expectEffects(["a"]);
+    const env = setupConsumer();
+    const handler = await stopInOutage(env, result, ["a"]);
+    const carrier = env.broker.queues.parking.pop()!;
+    env.broker.send(numberedIds("e", 150), { headers: { "warifu-retry-at": "99999999999999" } }, "parking");
+    env.broker.push("parking", carrier);
+    env.start({ handler });
+    await advanceSeconds(seconds);
+    env.broker.send(["a"]);
+    await advanceSeconds(20);
+    env.expectEffects(["a"]);
   });
 
   test("does not let duplicates on another worker run", async () => {
-    const r = rig();
-    const handler = await stopInOutage(r, result, ["a", "b"]);
+    const env = setupConsumer();
+    const handler = await stopInOutage(env, result, ["a", "b"]);
     const other = new FakeBroker();
-    other.queues.parking.push(...r.broker.queues.parking.splice(0));
-    r.broker.send(["a", "b"]);
-    r.start({ handler, concurrency: 2 });
-    await elapse(0.5);
-    r.start({ handler, broker: other });
-    await elapse(60);
-    r.expectEffects(["a", "b"]);
+    other.queues.parking.push(...env.broker.queues.parking.splice(0));
+    env.broker.send(["a", "b"]);
+    env.start({ handler, concurrency: 2 });
+    await advanceSeconds(0.5);
+    env.start({ handler, broker: other });
+    await advanceSeconds(60);
+    env.expectEffects(["a", "b"]);
   });
 
   test("does not complete another event that a wrapping handler claims", async () => {
-    const r = rig();
-    await r.claimElsewhere("a/mail");
-    const inner = await stopInOutage(r, result, ["a"]);
+    const env = setupConsumer();
+    await env.claimElsewhere("a/mail");
+    const inner = await stopInOutage(env, result, ["a"]);
     const handle: typeof inner.handle = async (call) => {
       await inner.handle(call);
       return inner.handle({ ...call, event: { ...call.event, id: "a/mail" } });
     };
-    r.start({ handler: { ...inner, handle } });
-    await elapse(60);
-    r.expectEffects(["a", "a"]);
+    env.start({ handler: { ...inner, handle } });
+    await advanceSeconds(60);
+    env.expectEffects(["a", "a"]);
   });
 
   test("logs the command that resolves a completion if no copy is stored", async () => {
-    const r = rig();
-    r.broker.failing.forward = true;
-    await stopInOutage(r, result, ["a"]);
-    expect(r.logged("may run again", "warifu claims resolve --unfinished --reason 'finished at shutdown' orders a")).toBe(1);
+    const env = setupConsumer();
+    env.broker.failing.forward = true;
+    await stopInOutage(env, result, ["a"]);
+    expect(env.logCount("may run again", "warifu claims resolve --unfinished --reason 'finished at shutdown' orders a")).toBe(1);
   });
 });
 
 test.each(["k", ""])("restarts add no run to a message with the key '%s'", async (key) => {
-  const r = rig(failing("", Infinity, new Error("timeout")));
-  r.broker.limit = 1000;
-  r.broker.send(["a"], { key });
-  for (let deploys = 0; deploys < 40 && r.broker.queues.deadLetter.length === 0; deploys++) {
-    const { stop } = r.start({ retryPeriodMs: 1_200_000 });
-    await elapse(40);
+  const env = setupConsumer(failingHandler("", Infinity, new Error("timeout")));
+  env.broker.limit = 1000;
+  env.broker.send(["a"], { key });
+  for (let deploys = 0; deploys < 40 && env.broker.queues.deadLetter.length === 0; deploys++) {
+    const { stop } = env.start({ retryPeriodMs: 1_200_000 });
+    await advanceSeconds(40);
     await stop();
   }
-  r.expectDead(["HANDLER_FAILED"]);
-  expect([r.logged("handler failed") + 1, r.logged("runs alone")]).toEqual([5, 0]);
+  env.expectDeadLetters(["HANDLER_FAILED"]);
+  expect([env.logCount("handler failed") + 1, env.logCount("runs alone")]).toEqual([5, 0]);
 });
 
 test.each([{ concurrency: 16, followers: 300, blocked: 300 }, { concurrency: 1, followers: 3, blocked: 0 }])(
   "a blocking event is named, and its wait ends once it is completed: concurrency $concurrency",
   async ({ concurrency, followers, blocked }) => {
-    const r = rig(failing("bad"));
-    r.broker.expires = false;
-    r.broker.send(["bad", ...numbered("e", followers)], { key: "k" });
-    const { consumer } = r.start({ concurrency });
-    await elapse(180);
+    const env = setupConsumer(failingHandler("bad"));
+    env.broker.expires = false;
+    env.broker.send(["bad", ...numberedIds("e", followers)], { key: "k" });
+    const { consumer } = env.start({ concurrency });
+    await advanceSeconds(180);
     expect(consumer.stats()).toMatchObject({ blockingEventId: "bad", blocked });
-    expect(r.logged('"event_id":"bad"', "claims resolve --unfinished")).toBe(1);
-    await settled(r.client.record({ consumer: "orders", id: "bad", digests: [{ scheme: "length", value: Uint8Array.of(0) }] }, {}));
-    await elapse(6);
-    r.expectEffects(numbered("e", followers));
+    expect(env.logCount('"event_id":"bad"', "claims resolve --unfinished")).toBe(1);
+    await resolveSoon(
+      env.client.record({ consumer: "orders", id: "bad", digests: [{ scheme: "length", value: Uint8Array.of(0) }] }, {}),
+    );
+    await advanceSeconds(6);
+    env.expectEffects(numberedIds("e", followers));
     expect(consumer.stats().blockingEventId).toBeUndefined();
   },
 );
 
 describe("singleActive", () => {
-  async function startElected(r: Rig) {
-    const link = r.server.newLink();
+  async function startElected(env: Env) {
+    const link = env.server.newLink();
     const client = link.client();
-    const worker = r.start({ handler: withService(client, ({ id }) => void r.effects.push(id)), singleActive: { client } });
-    await elapse(1);
+    const worker = env.start({ handler: withService(client, ({ id }) => void env.effects.push(id)), singleActive: { client } });
+    await advanceSeconds(1);
     return { ...worker, link, standby: () => worker.consumer.stats().standby };
   }
 
   test("lets a healthy standby take over soon after a clean stop", async () => {
-    const r = rig();
-    const [first, second] = [await startElected(r), await startElected(r)];
-    r.broker.send(numbered("e", 20));
-    await elapse(360);
+    const env = setupConsumer();
+    const [first, second] = [await startElected(env), await startElected(env)];
+    env.broker.send(numberedIds("e", 20));
+    await advanceSeconds(360);
     expect([first.standby(), second.standby()]).toEqual([false, true]);
     expect([second.consumer.health(), second.consumer.stats().received]).toEqual([undefined, 0]);
     first.controller.abort();
-    await elapse(2);
+    await advanceSeconds(2);
     expect(second.standby()).toBe(false);
   });
 
-  // Without a way to take messages back, the successor allows for a whole shutdown.
+  // If the broker cannot take messages back, the successor waits for as long as a whole shutdown.
   test.each([["per-worker", 0], ["per-connection", 29]] as const)("hands over after a lost lease: %s", async (order, takeover) => {
-    const r = rig();
-    r.broker.settings = { warnings: [], order };
-    r.broker.limit = 100;
-    const [first, second] = [await startElected(r), await startElected(r)];
+    const env = setupConsumer();
+    env.broker.settings = { warnings: [], order };
+    env.broker.limit = 100;
+    const [first, second] = [await startElected(env), await startElected(env)];
     const cut = first.link.unavailable(0);
-    r.broker.send(["a", "b", "c"], { key: "k" });
-    await elapse(7 + takeover);
+    env.broker.send(["a", "b", "c"], { key: "k" });
+    await advanceSeconds(7 + takeover);
     expect(second.standby()).toBe(true);
-    await elapse(5);
+    await advanceSeconds(5);
     cut.end();
-    await elapse(10);
+    await advanceSeconds(10);
     expect([first.standby(), second.standby()]).toEqual([true, false]);
-    r.expectEffects(["a", "b", "c"]);
-    r.expectBroker(6, 3, 3);
+    env.expectEffects(["a", "b", "c"]);
+    env.expectDeliveredAckedReleased(6, 3, 3);
   });
 
   test("makes a new standby wait for the predecessor too", async () => {
-    const r = rig();
-    const [first, second] = [await startElected(r), await startElected(r)];
+    const env = setupConsumer();
+    const [first, second] = [await startElected(env), await startElected(env)];
     first.link.unavailable(0);
-    await elapse(14);
+    await advanceSeconds(14);
     second.controller.abort();
-    const third = await startElected(r);
-    await elapse(20);
+    const third = await startElected(env);
+    await advanceSeconds(20);
     expect(third.standby()).toBe(true);
-    await elapse(25);
+    await advanceSeconds(25);
     expect(third.standby()).toBe(false);
   });
 
   test("lets a worker that keeps its lease but cannot work resign once", async () => {
-    const r = rig();
-    const link = r.server.newLink();
-    r.broker.limit = 100;
-    r.start({ handler: withService(link.client(), () => undefined), singleActive: { client: r.client } });
-    await elapse(1);
+    const env = setupConsumer();
+    const link = env.server.newLink();
+    env.broker.limit = 100;
+    env.start({ handler: withService(link.client(), () => undefined), singleActive: { client: env.client } });
+    await advanceSeconds(1);
     link.unavailable(0, "claim");
-    r.broker.send(["a"]);
-    await elapse(600);
-    r.expectBroker(2, 0, 1);
+    env.broker.send(["a"]);
+    await advanceSeconds(600);
+    env.expectDeliveredAckedReleased(2, 0, 1);
   });
 
-  test.each(["no order", "no client", "fail open"])("refuses a set-up that cannot work: %s", async (fault) => {
-    const r = rig();
-    if (fault === "no order") r.broker.settings = { warnings: [], order: "none" };
-    if (fault === "fail open") r.server.consumer("orders", { onUnavailable: "FAIL_OPEN" });
-    const { ended } = r.start({ singleActive: fault === "no client" ? {} : { client: r.client } });
-    expect(await settled(ended)).toBeInstanceOf(ConfigError);
+  test.each(["no order", "no client", "fail open"])("refuses a set-up that cannot work: %s", async (problem) => {
+    const env = setupConsumer();
+    if (problem === "no order") env.broker.settings = { warnings: [], order: "none" };
+    if (problem === "fail open") env.server.consumer("orders", { onUnavailable: "FAIL_OPEN" });
+    const { ended } = env.start({ singleActive: problem === "no client" ? {} : { client: env.client } });
+    expect(await resolveSoon(ended)).toBeInstanceOf(ConfigError);
   });
 
   test.each([["per-worker", "k", 1], ["none", "k", 1], ["per-worker", "", 0], ["per-key", "k", 0]] as const)(
     "is suggested once if it is missing: %s, key '%s'",
     async (order, key, warnings) => {
-      const r = rig();
-      r.broker.settings = { warnings: [], order };
-      r.broker.send(["a", "b"], { key });
-      r.start();
-      await elapse(1);
-      expect(r.logged("order keys")).toBe(warnings);
+      const env = setupConsumer();
+      env.broker.settings = { warnings: [], order };
+      env.broker.send(["a", "b"], { key });
+      env.start();
+      await advanceSeconds(1);
+      expect(env.logCount("order keys")).toBe(warnings);
     },
   );
 });
@@ -251,16 +259,16 @@ test.each([
   [{ retryDelayMs: 1 }, 1], [{ maxPauseMs: 1 }, 1],
   [{ retryDelayMs: 1, maxAttempts: 5 }, 0], [{ retryDelayMs: 1, retryPeriodMs: 0 }, 0],
 ])("an option that turns the retry period off is logged: %o", async (options, warnings) => {
-  const r = rig();
-  r.start(options);
-  await elapse(1);
-  expect(r.logged("without retryPeriodMs")).toBe(warnings);
+  const env = setupConsumer();
+  env.start(options);
+  await advanceSeconds(1);
+  expect(env.logCount("without retryPeriodMs")).toBe(warnings);
 });
 
 test("a permanent error is logged as one", async () => {
-  const r = rig(failing("", Infinity, permanent("no such product")));
-  r.broker.send(["a"]);
-  r.start();
-  await elapse(1);
-  expect([r.logged("dead-lettered", "PermanentError"), r.logged("RetryableError")]).toEqual([1, 0]);
+  const env = setupConsumer(failingHandler("", Infinity, permanent("no such product")));
+  env.broker.send(["a"]);
+  env.start();
+  await advanceSeconds(1);
+  expect([env.logCount("dead-lettered", "PermanentError"), env.logCount("RetryableError")]).toEqual([1, 0]);
 });

@@ -2,56 +2,60 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { permanent, unavailable } from "../../src/consumer.js";
 import { reject, retryable } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, rig } from "./rig.js";
+import { advanceSeconds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
-const passOn = (error: unknown) => error;
+const rethrow = (error: unknown) => error;
 
 test.each([
-  ["unavailable", unavailable, passOn],
-  ["permanent", permanent, passOn],
+  ["unavailable", unavailable, rethrow],
+  ["permanent", permanent, rethrow],
   ["unavailable, marked as no effect", unavailable, retryable],
   ["permanent, marked as no effect", permanent, retryable],
-])("a nested verdict does not describe the outer handler: %s", async (_, inner, outer) => {
-  const r = rig(() =>
-    r.client.do({ consumer: "inner", id: "x" }, () => Promise.reject(inner("failed"))).catch((error: unknown) => {
+])("a nested do's error mark does not apply to the outer handler: %s", async (_, inner, outer) => {
+  const env = setupConsumer(() =>
+    env.client.do({ consumer: "inner", id: "x" }, () => Promise.reject(inner("failed"))).catch((error: unknown) => {
       throw outer(error);
     }),
   );
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ maxAttempts: 3 });
-  await elapse(300);
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ maxAttempts: 3 });
+  await advanceSeconds(300);
   expect(consumer.stats()).toMatchObject({ failures: 3, deadLettered: 1 });
 });
 
+// The handler times out after 1 s, and finishes after 50 s. Columns: name, its error, whether the store is then down, the
+// stored outcome and the number of runs.
 test.each([
   ["rejection", reject(), false, "REJECTED", 1],
   ["success in an outage", undefined, true, "SUCCEEDED", 1],
   ["no effect", retryable("late"), false, "SUCCEEDED", 2],
   ["no effect in an outage", retryable("late"), true, "SUCCEEDED", 2],
-])("the outcome of an abandoned handler ends the doubt: %s", async (_, error, outage, outcome, wantRuns) => {
+])("the late outcome of a timed-out handler resolves its in-doubt event: %s", async (_, error, outage, outcome, wantRuns) => {
   let runs = 0;
-  const r = rig(async () => {
+  const env = setupConsumer(async () => {
     if (++runs > 1) return;
     await sleep(50_000);
-    const fault = outage ? r.server.storeOutage() : undefined;
+    const fault = outage ? env.server.storeOutage() : undefined;
     void sleep(60_000).then(() => fault?.end());
     if (error) throw error;
   });
-  r.server.consumer("orders", { hold: true });
-  r.broker.send(["a"]);
-  r.start({ handlerTimeoutMs: 1000 });
-  await elapse(240);
-  expect(r.server.lookup("orders", "a")).toMatchObject({ state: "COMPLETED", stored: { outcome } });
+  env.server.consumer("orders", { hold: true });
+  env.broker.send(["a"]);
+  env.start({ handlerTimeoutMs: 1000 });
+  await advanceSeconds(240);
+  expect(env.server.lookup("orders", "a")).toMatchObject({ state: "COMPLETED", stored: { outcome } });
   expect(runs).toBe(wantRuns);
 });
 
 test.each([30, 100])("a cancellation at a hold_max of %i s is a failure", async (seconds) => {
-  const r = rig((_, signal) => new Promise((_resolve, fail) => signal.addEventListener("abort", () => fail(retryable("slow")))));
-  r.server.consumer("orders", { leaseMaxMs: 30_000, holdMaxMs: seconds * 1000 });
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ retryPeriodMs: 60_000, maxAttempts: 3 });
-  await elapse(4 * seconds);
+  const env = setupConsumer(
+    (_, signal) => new Promise((_resolve, fail) => signal.addEventListener("abort", () => fail(retryable("slow")))),
+  );
+  env.server.consumer("orders", { leaseMaxMs: 30_000, holdMaxMs: seconds * 1000 });
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ retryPeriodMs: 60_000, maxAttempts: 3 });
+  await advanceSeconds(4 * seconds);
   expect(consumer.stats()).toMatchObject({ failures: 3, deadLettered: 1 });
 });

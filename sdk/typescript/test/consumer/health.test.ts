@@ -1,28 +1,30 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type ConsumerOptions, StalledError, unavailable } from "../../src/consumer.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, failing, never, numbered, rig } from "./rig.js";
+import { advanceSeconds, failingHandler, hang, numberedIds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
 const stallTimeoutMs = 120_000;
 
-test.each<[string, boolean, number, Parameters<typeof rig>[0], Partial<ConsumerOptions>]>([
-  ["sixteen hung handlers", true, 16, never, {}],
-  ["a hung ID function", true, 40, undefined, { id: never }],
-  ["a hung order key function", true, 1, undefined, { orderKey: never }],
-  ["fifteen hung handlers", false, 15, never, {}],
-  ["no messages", false, 0, never, {}],
+// Columns: name, whether health reports a stall, the number of messages, the handler and the options. The default concurrency
+// is 16.
+test.each<[string, boolean, number, Parameters<typeof setupConsumer>[0], Partial<ConsumerOptions>]>([
+  ["sixteen hung handlers", true, 16, hang, {}],
+  ["a hung ID function", true, 40, undefined, { id: hang }],
+  ["a hung order key function", true, 1, undefined, { orderKey: hang }],
+  ["fifteen hung handlers", false, 15, hang, {}],
+  ["no messages", false, 0, hang, {}],
   ["slow handlers", false, 40, () => sleep(stallTimeoutMs - 5000), {}],
-  ["an outage of the handler's database", false, 40, failing(""), {}],
+  ["an outage of the handler's database", false, 40, failingHandler(""), {}],
   ["an unavailable ID function", false, 40, undefined, { id: () => Promise.reject(unavailable("down")) }],
 ])("health with %s: stalled is %s", async (_, stalled, messages, handler, options) => {
-  const r = rig(handler);
-  r.broker.expires = false;
-  r.broker.send(numbered("e", messages));
-  const { consumer } = r.start({ ...options, stallTimeoutMs });
+  const env = setupConsumer(handler);
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", messages));
+  const { consumer } = env.start({ ...options, stallTimeoutMs });
   for (let seconds = 10; seconds < 240; seconds += 20) {
-    await elapse(Math.min(seconds, 20));
+    await advanceSeconds(Math.min(seconds, 20));
     const [response, want] = [{ statusCode: 0, end: vi.fn() }, stalled && seconds > 120];
     consumer.healthHandler(undefined, response);
     expect([consumer.health() instanceof StalledError, response.statusCode], `after ${seconds} s`).toEqual([want, want ? 503 : 200]);
@@ -30,25 +32,25 @@ test.each<[string, boolean, number, Parameters<typeof rig>[0], Partial<ConsumerO
 });
 
 test("an outage of Warifu beside one hung handler is healthy", async () => {
-  const r = rig(never);
-  r.broker.expires = false;
-  r.broker.send(["hung"]);
-  const { consumer } = r.start({ stallTimeoutMs });
-  await elapse(1);
-  const outage = r.server.storeOutage();
-  r.broker.send(numbered("e", 40));
-  await elapse(200);
+  const env = setupConsumer(hang);
+  env.broker.expires = false;
+  env.broker.send(["hung"]);
+  const { consumer } = env.start({ stallTimeoutMs });
+  await advanceSeconds(1);
+  const outage = env.server.storeOutage();
+  env.broker.send(numberedIds("e", 40));
+  await advanceSeconds(200);
   expect(consumer.health()).toBeUndefined();
   outage.end();
 });
 
 test("health recovers when a handler returns", async () => {
-  const r = rig(() => sleep(360_000));
-  r.broker.expires = false;
-  r.broker.send(["a", "b"]);
-  const { consumer } = r.start({ concurrency: 1 });
+  const env = setupConsumer(() => sleep(360_000));
+  env.broker.expires = false;
+  env.broker.send(["a", "b"]);
+  const { consumer } = env.start({ concurrency: 1 });
   for (const stalled of [false, true, false]) {
-    await elapse(170);
+    await advanceSeconds(170);
     expect(consumer.health() !== undefined).toBe(stalled);
   }
 });

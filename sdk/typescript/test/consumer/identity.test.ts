@@ -4,8 +4,9 @@ import { checkId } from "../../src/consumer/event-id.js";
 import { decodeIdentity, encodeIdentity } from "../../src/consumer/identity.js";
 import { hex, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
-import { elapse, rig, sequence } from "./rig.js";
+import { advanceSeconds, setupConsumer, rawAsId } from "./setup.js";
 
+// The warifu-identity header carries an event's ID, digests and time on its parked and dead-lettered copies.
 beforeEach(() => void vi.useFakeTimers());
 const forged = { "warifu-identity": "id=forged&time=&due=1", "warifu-retry-at": "1", "warifu-reason": "IN_DOUBT" };
 
@@ -22,64 +23,64 @@ test("the header follows the shared vectors", () => {
   for (const { header } of invalid) expect(() => decodeIdentity(header), header).toThrow();
 });
 
-test("copies keep the original event", async () => {
+test("copies keep the original event's identity, and ignore a forged header", async () => {
   const id = " é&due=1\n";
   let runs = 0;
-  const r = rig(() => {
+  const env = setupConsumer(() => {
     if (++runs === 1) throw new Error("timeout after the charge");
   });
-  r.server.consumer("orders", { hold: true });
-  const handle = vi.spyOn(r.options.handler, "handle");
-  const digests: ConsumerOptions["digests"] = (m) => [{ scheme: "length", value: Uint8Array.of(sequence(m).length) }];
-  r.broker.send(["a"], { raw: id, headers: forged });
+  env.server.consumer("orders", { hold: true });
+  const handle = vi.spyOn(env.options.handler, "handle");
+  const digests: ConsumerOptions["digests"] = (m) => [{ scheme: "length", value: Uint8Array.of(rawAsId(m).length) }];
+  env.broker.send(["a"], { raw: id, headers: forged });
   const warnings: string[] = [];
   const logger = { warn: (text: string) => void warnings.push(text) };
-  r.start({ logger, id: sequence, digests, time: () => new Date(), maxAttempts: 1 });
-  await elapse(1);
-  r.broker.push("parking", r.broker.queues.deadLetter[0]!);
-  await elapse(300);
+  env.start({ logger, id: rawAsId, digests, time: () => new Date(), maxAttempts: 1 });
+  await advanceSeconds(1);
+  env.broker.push("parking", env.broker.queues.deadLetter[0]!);
+  await advanceSeconds(300);
   expect(runs).toBe(1);
-  r.server.resolveRetry("orders", id);
-  await elapse(120);
-  expect(r.effects).toEqual(["a"]);
+  env.server.resolveRetry("orders", id);
+  await advanceSeconds(120);
+  expect(env.effects).toEqual(["a"]);
   expect(warnings.filter((text) => text.includes("new event ID"))).toHaveLength(1);
   for (const [{ event }] of handle.mock.calls) expect(event).toEqual(handle.mock.calls[0]![0].event);
 });
 
-test("a dead letter keeps only what was usable", async () => {
-  const r = rig();
-  for (const raw of ["", "1"]) r.broker.send(["a"], { raw, headers: forged });
-  r.start({ id: sequence, time: ({ raw }) => new Date(raw === "1" ? NaN : 1000), maxMissingIds: Infinity });
-  await elapse(1);
-  r.broker.push("parking", r.broker.queues.deadLetter[1]!);
-  await elapse(1);
-  const identities = r.broker.queues.deadLetter.map(({ headers }) => headers["warifu-identity"]);
+test("a dead letter's identity has only the parts that were valid", async () => {
+  const env = setupConsumer();
+  for (const raw of ["", "1"]) env.broker.send(["a"], { raw, headers: forged });
+  env.start({ id: rawAsId, time: ({ raw }) => new Date(raw === "1" ? NaN : 1000), maxMissingIds: Infinity });
+  await advanceSeconds(1);
+  env.broker.push("parking", env.broker.queues.deadLetter[1]!);
+  await advanceSeconds(1);
+  const identities = env.broker.queues.deadLetter.map(({ headers }) => headers["warifu-identity"]);
   expect(identities).toEqual(["id=", "id=1", "id=1&digest=00.length&time=1970-01-01T00:00:01.000Z"]);
-  r.expectBroker(3, 3, 0, "INVALID", "NO_ID", "TOO_OLD");
+  env.expectDeliveredAckedReleased(3, 3, 0, "INVALID", "NO_ID", "TOO_OLD");
 });
 
 test.each([
   { name: "producer's ID", id: messageId(), header: "", known: false, works: true },
-  { name: "producer's ID in raw", id: sequence, header: "", known: true, works: true },
-  { name: "broker's ID", id: sequence, header: "", known: false, works: false },
-  { name: "copied from a producer", id: sequence, header: "id=forged&time=&due=1", known: false, works: false },
+  { name: "producer's ID in raw", id: rawAsId, header: "", known: true, works: true },
+  { name: "broker's ID", id: rawAsId, header: "", known: false, works: false },
+  { name: "copied from a producer", id: rawAsId, header: "id=forged&time=&due=1", known: false, works: false },
   { name: "corrupt", id: messageId(), header: "id=a&digest=x&time=&due=2", known: false, works: false },
-])("a parked copy without an identity: $name", async ({ id, header, known, works }) => {
-  const r = rig();
-  r.server.consumer("orders", { hold: true });
+])("a parked copy without a valid identity runs only if its ID can be trusted: $name", async ({ id, header, known, works }) => {
+  const env = setupConsumer();
+  env.server.consumer("orders", { hold: true });
   if (known) {
-    await r.claimElsewhere("a");
-    r.server.resolveRetry("orders", "a");
+    await env.claimElsewhere("a");
+    env.server.resolveRetry("orders", "a");
   }
-  r.broker.send(["a"], { raw: "a", headers: { ...forged, "warifu-identity": header, "warifu-retry-at": "2" } });
-  const copy = r.broker.queues.source.pop()!;
-  r.broker.push("parking", copy);
-  r.start({ id });
-  await elapse(60);
-  r.expectBroker(1, 1, 0, ...(works ? [] : ["NO_ID"]));
-  r.broker.push("parking", copy); // the acknowledgement was lost
-  await elapse(180);
-  expect(r.effects).toEqual(works ? ["a"] : []);
+  env.broker.send(["a"], { raw: "a", headers: { ...forged, "warifu-identity": header, "warifu-retry-at": "2" } });
+  const copy = env.broker.queues.source.pop()!;
+  env.broker.push("parking", copy);
+  env.start({ id });
+  await advanceSeconds(60);
+  env.expectDeliveredAckedReleased(1, 1, 0, ...(works ? [] : ["NO_ID"]));
+  env.broker.push("parking", copy); // the acknowledgement was lost
+  await advanceSeconds(180);
+  expect(env.effects).toEqual(works ? ["a"] : []);
 });
 
 test("an ID is exact or unusable", () => {
@@ -91,16 +92,16 @@ test("an ID is exact or unusable", () => {
 });
 
 test("an event waits for a server whose clock is behind", async () => {
-  const r = rig();
-  r.server.clock.stop();
-  await elapse(600);
-  r.server.clock.run();
+  const env = setupConsumer();
+  env.server.clock.stop();
+  await advanceSeconds(600);
+  env.server.clock.run();
   const times = new Map([["new", Date.now() + 240_000], ["future", Date.now() + 3_600_000], ["epoch", 0]]);
-  r.broker.send([...times.keys()]);
-  r.start({ time: ({ id }) => new Date(times.get(id) ?? NaN) });
-  await elapse(480);
-  r.expectEffects([]);
-  await elapse(120);
-  r.expectEffects(["new"]);
-  r.expectDead(["INVALID", "INVALID"]);
+  env.broker.send([...times.keys()]);
+  env.start({ time: ({ id }) => new Date(times.get(id) ?? NaN) });
+  await advanceSeconds(480);
+  env.expectEffects([]);
+  await advanceSeconds(120);
+  env.expectEffects(["new"]);
+  env.expectDeadLetters(["INVALID", "INVALID"]);
 });

@@ -85,6 +85,7 @@ test.each(["stream", "consumer"])("a keep-alive revokes the delivery after its %
   await expect(delivery.ack()).rejects.toBe(delivery.revoked?.reason);
 });
 
+// The loop detects an ID that is derived from the position by recomputing it for a copy that is moved to the next position.
 type Raw = JsMsg & { reply: string; di: JsMsg["info"]; msg: { reply: string } };
 
 /** Every member that shows the sequence number, including those that the type `JsMsg` omits. */

@@ -4,7 +4,7 @@ import { isTombstone } from "../../src/brokers/kafka.js";
 import { Partition } from "../../src/brokers/kafka-partition.js";
 
 const transactional = 0x10;
-const marker = 0x30;
+const controlBatch = 0x30;
 
 function batch(offset: number, attributes = 0): RecordsBatch {
   const record = { offsetDelta: 0, timestampDelta: 0n, key: null, value: null, headers: [], length: 0, attributes: 0 };
@@ -31,7 +31,7 @@ test("commits the settled prefix, across gaps", () => {
 
 test("skips every aborted transaction, also one without its marker", () => {
   const partition = new Partition("t", 0, 0n);
-  const records = [0, 1, 2, 3, 4].map((offset) => batch(offset, offset % 2 === 0 ? transactional : marker));
+  const records = [0, 1, 2, 3, 4].map((offset) => batch(offset, offset % 2 === 0 ? transactional : controlBatch));
   partition.add({ records, abortedTransactions: [4n, 0n].map((firstOffset) => ({ producerId: 7n, firstOffset })) });
   expect(deliverAll(partition).map(({ record }) => record.offset)).toEqual([2n]);
   expect(partition.position).toBe(5n);
@@ -49,7 +49,7 @@ test("delivers one record at a time when the partition is ordered", () => {
 test("an unsettled record holds back the offset, but not the deliveries", () => {
   const partition = new Partition("t", 0, 0n);
   const records = Array.from({ length: 10_000 }, (_, i) => batch(i));
-  partition.add({ records: [...records, batch(10_000, marker)], abortedTransactions: [] });
+  partition.add({ records: [...records, batch(10_000, controlBatch)], abortedTransactions: [] });
   expect(partition.full).toBe(true);
   const [first, ...rest] = deliverAll(partition);
   for (const { settle } of rest) settle();

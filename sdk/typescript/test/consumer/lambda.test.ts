@@ -8,7 +8,7 @@ import { sleep } from "../../src/runtime/clock.js";
 import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
 import { realServer } from "../testing/subject.js";
 import { waitUntil } from "../time.js";
-import { elapse } from "./rig.js";
+import { advanceSeconds } from "./setup.js";
 
 const text = (stringValue: string) => ({ dataType: "String", stringValue });
 const remaining = (ms: number) => ({ getRemainingTimeInMillis: () => ms });
@@ -46,7 +46,9 @@ function instance(client: Client, options: Partial<SqsHandlerOptions> = {}, serv
   const invoke = async (messages: string, ms = 60_000, queue?: string) => {
     const [until, settled, result] = [Date.now() + ms, vi.fn(), start(messages, ms, queue)];
     void result.then(settled, settled);
-    for (await elapse(0); settled.mock.calls.length === 0; await elapse(0.05)) expect(Date.now()).toBeLessThan(until);
+    for (await advanceSeconds(0); settled.mock.calls.length === 0; await advanceSeconds(0.05)) expect(
+      Date.now(),
+    ).toBeLessThan(until);
     return result;
   };
   return { handler, start, invoke, effects, hung };
@@ -119,11 +121,11 @@ describe("on virtual time", () => {
     const deadline = Date.now() + 60_000;
     expect(await invoke("a/hang/x b//x c")).toEqual([0, 1]);
     expect(Math.abs(Number(server.lookup("orders", "a").leaseUntil) - deadline - 1500)).toBeLessThanOrEqual(501);
-    await elapse(4);
+    await advanceSeconds(4);
     expect(state("a")).toBe("IN_DOUBT");
     expect(await invoke("a")).toEqual([0]);
     hung[0]!();
-    await elapse(1);
+    await advanceSeconds(1);
     expect(state("b")).toBe("ABSENT");
     expect(await invoke("a//x b//x")).toEqual([]);
     expect(effects).toEqual(["c", "a", "b"]);
@@ -137,7 +139,7 @@ describe("on virtual time", () => {
       return id === "found" ? { found: true as const, completion: {} } : { found: false as const };
     };
     const next = instance(server.client(), {}, { recovery: { delayMs: 10_000, lookup } });
-    await elapse(15);
+    await advanceSeconds(15);
     expect(await next.invoke("found absent unknown")).toEqual([2]);
     expect([next.effects, state("found")]).toEqual([["absent"], "COMPLETED"]);
   });
@@ -169,9 +171,9 @@ describe("on virtual time", () => {
     expect(state("a")).toBe("COMPLETED");
     // These runs leave nothing to reconcile, so no request closes the breaker.
     server.unavailable(0);
-    for (let i = 0; i < 20; i++) await invoke("b/fail").then(() => elapse(0.3));
+    for (let i = 0; i < 20; i++) await invoke("b/fail").then(() => advanceSeconds(0.3));
     server.heal();
-    await elapse(5);
+    await advanceSeconds(5);
     server.slow(0, 50);
     expect(await invoke("x y z")).toEqual([]);
     expect(effects).toEqual(["a"]);
@@ -229,7 +231,7 @@ test("a killed and a frozen invocation, against a real server", async () => {
   expect([killed.effects, successor.effects]).toEqual([["a"], ["b", "c"]]);
   expect(await instance(client, { name: "held" }).start("a//x b//x c//x")).toEqual([1, 2]);
 
-  await elapse(5);
+  await advanceSeconds(5);
   vi.useRealTimers();
   await server.restart(); // the frozen instance's connections are gone
   frozen.hung[0]!();

@@ -2,54 +2,54 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { type Message, unavailable, withService } from "../../src/consumer.js";
 import type { ClientOptions } from "../../src/index.js";
 import { observe, observeStats } from "../../src/observe.js";
-import { elapse, rig } from "./rig.js";
+import { advanceSeconds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
-function observing(options: ClientOptions = {}, before: () => void = () => undefined) {
-  const r = rig();
-  const client = r.server.client({ observe, logger: { debug: vi.fn(), warn: vi.fn() }, ...options });
+function setupObserving(options: ClientOptions = {}, before: () => void = () => undefined) {
+  const env = setupConsumer();
+  const client = env.server.client({ observe, logger: { debug: vi.fn(), warn: vi.fn() }, ...options });
   const handler = withService(client, ({ id }) => {
     before();
-    r.effects.push(id);
+    env.effects.push(id);
   });
-  return { ...r, client, handler };
+  return { ...env, client, handler };
 }
 
-test("every message runs", async () => {
-  const r = observing();
+test("in observe mode every message runs, including duplicates and those without an ID or digest", async () => {
+  const env = setupObserving();
   const digests = ({ id }: Message) => {
     if (id === "throws") throw new Error("no digest");
     if (id === "unavailable") throw unavailable("no schema");
     return [];
   };
   const ids = ["a", "a", "", "", "", "", "throws", "unavailable"];
-  r.broker.send(ids);
-  r.start({ handler: r.handler, digests });
-  await elapse(1);
-  r.expectEffects(ids);
-  r.expectBroker(8, 8, 0);
-  expect(observeStats(r.client)).toMatchObject({ recorded: 3, duplicates: 1, unusable: 6 });
+  env.broker.send(ids);
+  env.start({ handler: env.handler, digests });
+  await advanceSeconds(1);
+  env.expectEffects(ids);
+  env.expectDeliveredAckedReleased(8, 8, 0);
+  expect(observeStats(env.client)).toMatchObject({ recorded: 3, duplicates: 1, unusable: 6 });
 });
 
-test.each(["hung", "a bad key"])("the loop starts with %s", async (fault) => {
-  const r = observing(fault === "hung" ? {} : { apiKey: "wrong" });
-  if (fault === "hung") r.server.slow(0, 3_600_000);
-  r.broker.send(["a", "b"]);
-  r.start({ handler: r.handler });
-  await elapse(2);
-  r.expectBroker(2, 2, 0);
+test.each(["hung", "a bad key"])("in observe mode the loop handles messages despite the fault: %s", async (fault) => {
+  const env = setupObserving(fault === "hung" ? {} : { apiKey: "wrong" });
+  if (fault === "hung") env.server.slow(0, 3_600_000);
+  env.broker.send(["a", "b"]);
+  env.start({ handler: env.handler });
+  await advanceSeconds(2);
+  env.expectDeliveredAckedReleased(2, 2, 0);
 });
 
-test("a failed handler is retried, and nothing is in doubt", async () => {
+test("in observe mode a failed handler is retried, even under HOLD", async () => {
   const untilMs = Date.now() + 1000;
-  const r = observing({}, () => {
+  const env = setupObserving({}, () => {
     if (Date.now() < untilMs) throw new Error("failed");
   });
-  r.server.consumer("orders", { hold: true });
-  r.broker.send(["a", ""]);
-  r.start({ handler: r.handler });
-  await elapse(600);
-  r.expectEffects(["a", ""]);
-  r.expectDead([]);
+  env.server.consumer("orders", { hold: true });
+  env.broker.send(["a", ""]);
+  env.start({ handler: env.handler });
+  await advanceSeconds(600);
+  env.expectEffects(["a", ""]);
+  env.expectDeadLetters([]);
 });

@@ -5,6 +5,7 @@ import { raw } from "../../src/digest/scheme.js";
 import { hex, textOf, utf8 } from "../../src/encoding/text.js";
 import { loadVectors } from "../vectors.js";
 
+// Checks the CloudEvents, SNS and EventBridge envelope presets against the shared vectors.
 const input = { name: "string", preset: "string", body: "string" } as const;
 const { valid, invalid, times } = loadVectors("envelopes.json", {
   valid: { ...input, headers: "strings?", id: "string", inner_id: "string?", digest: "string", time: "string", payload: "string" },

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { Requeued } from "../../src/brokers/rabbitmq-requeued.js";
 import type { Delivery } from "../../src/consumer/broker.js";
 
-// TestInterruptedTakeBackKeepsTheOrder in sdk/go/brokers/conformance covers the order on a real broker.
+// Requeued holds RabbitMQ redeliveries and restores their order. sdk/go/brokers/conformance tests that on a real broker.
 function setUp() {
   const delivered: string[] = [];
   const requeued = new Requeued(({ message }) => delivered.push(message.id));
@@ -11,7 +11,7 @@ function setUp() {
   return { delivered, requeued, add };
 }
 
-test("a redelivery's acquired count decides its place", () => {
+test("redeliveries are ordered by their acquired count, ahead of new messages", () => {
   const { delivered, requeued, add } = setUp();
   add("timed out", 2, { "x-acquired-count": "2" });
   add("disconnected", 3, { "x-acquired-count": "2" });

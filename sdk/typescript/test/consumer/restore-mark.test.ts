@@ -1,12 +1,13 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import type { MessageHandler } from "../../src/consumer.js";
 import { Failure } from "../../src/transport/errors.js";
-import { elapse, numbered, rig } from "./rig.js";
+import { advanceSeconds, numberedIds, setupConsumer } from "./setup.js";
 
+// After a store is restored, a provisional restore mark makes older events wait until an operator decides.
 beforeEach(() => void vi.useFakeTimers());
 
 /** Refuses the events whose IDs start with "old", as a server with a provisional mark does. */
-function marked(inner: MessageHandler) {
+function withRestoreMark(inner: MessageHandler) {
   const mark = { withdrawn: false, refusals: 0 };
   const error = Object.assign(new Failure("claim", "UNAVAILABLE"), { reason: "RESTORED", retryAfterMs: 30_000 }).error();
   const handle: MessageHandler["handle"] = (call) => {
@@ -22,28 +23,28 @@ test.each([
   ["ordered", "k", Infinity, 0],
   ["too large to park", "", 40, 0],
 ])("events wait for a provisional mark while later ones run: %s", async (_, key, headerRoom, parked) => {
-  const [r, old, created] = [rig(), numbered("old", 20), new Date()];
-  const { mark, handler } = marked(r.options.handler);
-  r.broker.headerRoom = headerRoom;
-  r.broker.send(old, { key });
-  r.broker.send(["new"]);
-  const { consumer } = r.start({ handler, time: () => created });
-  await elapse(1);
-  r.expectEffects(["new"]);
-  await elapse(180);
+  const [env, old, created] = [setupConsumer(), numberedIds("old", 20), new Date()];
+  const { mark, handler } = withRestoreMark(env.options.handler);
+  env.broker.headerRoom = headerRoom;
+  env.broker.send(old, { key });
+  env.broker.send(["new"]);
+  const { consumer } = env.start({ handler, time: () => created });
+  await advanceSeconds(1);
+  env.expectEffects(["new"]);
+  await advanceSeconds(180);
   expect(consumer.stats().parked).toBe(parked);
   expect(mark.refusals).toBeLessThanOrEqual(7 * 20);
   mark.withdrawn = true;
-  await elapse(60);
-  r.expectEffects(["new", ...old]);
-  r.expectDead([]);
-  if (key !== "") expect(r.effects).toEqual(["new", ...old]);
+  await advanceSeconds(60);
+  env.expectEffects(["new", ...old]);
+  env.expectDeadLetters([]);
+  if (key !== "") expect(env.effects).toEqual(["new", ...old]);
 });
 
 test("a mark pauses a consumer without event times", async () => {
-  const r = rig();
-  r.broker.send(numbered("old", 40));
-  const { consumer } = r.start({ handler: marked(r.options.handler).handler });
-  await elapse(60);
+  const env = setupConsumer();
+  env.broker.send(numberedIds("old", 40));
+  const { consumer } = env.start({ handler: withRestoreMark(env.options.handler).handler });
+  await advanceSeconds(60);
   expect(consumer.stats()).toMatchObject({ parked: 0, paused: 16 });
 });

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { decodeSchedule, encodeSchedule } from "../../src/consumer/delivery/schedule.js";
 
-test("schedules have the Go SDK's format", () => {
+test("retry schedules round-trip in the Go SDK's header format, and invalid ones decode as empty", () => {
   const { now, period, valid, invalid } = JSON.parse(readFileSync(new URL("../../../vectors/schedules.json", import.meta.url), "utf8")) as {
     now: number;
     period: number;

@@ -1,124 +1,131 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { retryable } from "../../src/index.js";
-import { crash } from "./crashes.js";
-import { elapse, never, numbered, rig } from "./rig.js";
+import { simulateCrashes } from "./crashes.js";
+import { advanceSeconds, hang, numberedIds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
-test.each([2, 27])("a shutdown during an outage has one deadline: handlers take %i s", async (seconds) => {
-  const r = rig(() => sleep(seconds * 1000));
-  r.server.consumer("orders", { hold: true, leaseMs: 60_000 });
-  r.broker.releaseHangs = seconds > 2;
-  r.broker.failing.forward = true;
-  r.broker.send(["a", "it's b"]);
-  const { controller, ended } = r.start();
-  await elapse(1);
-  const outage = r.server.storeOutage();
-  const done = vi.fn();
-  controller.abort();
-  void ended.then(done);
-  await elapse(29.9);
-  expect(done).toHaveBeenCalledWith(undefined);
-  for (const id of ["a", String.raw`'it'\\''s b'`]) expect(r.logged("warifu claims resolve", `shutdown' orders ${id}`)).toBe(1);
-  outage.end();
-});
+test.each([2, 27])(
+  "a shutdown during an outage ends within 30 s, and logs how to resolve each event: handlers take %i s",
+  async (seconds) => {
+    const env = setupConsumer(() => sleep(seconds * 1000));
+    env.server.consumer("orders", { hold: true, leaseMs: 60_000 });
+    env.broker.releaseHangs = seconds > 2;
+    env.broker.failing.forward = true;
+    env.broker.send(["a", "it's b"]);
+    const { controller, ended } = env.start();
+    await advanceSeconds(1);
+    const outage = env.server.storeOutage();
+    const done = vi.fn();
+    controller.abort();
+    void ended.then(done);
+    await advanceSeconds(29.9);
+    expect(done).toHaveBeenCalledWith(undefined);
+    for (const id of ["a", String.raw`'it'\\''s b'`]) expect(
+      env.logCount("warifu claims resolve", `shutdown' orders ${id}`),
+    ).toBe(1);
+    outage.end();
+  },
+);
 
 // A released consumer runs this test too. It ignores the completion, and must still handle the copy.
 test("a parked copy with a completion is acknowledged once its event is complete", async () => {
-  const r = rig();
+  const env = setupConsumer();
   const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&of=orders+a&result=&due=1";
-  r.broker.send(["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking");
-  r.start();
-  await elapse(5);
-  r.expectBroker(1, 1, 0);
-  expect((await Promise.all([r.client.lookup("orders", "a"), elapse(1)]))[0].state).toBe("COMPLETED");
+  env.broker.send(
+    ["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking",
+  );
+  env.start();
+  await advanceSeconds(5);
+  env.expectDeliveredAckedReleased(1, 1, 0);
+  expect((await Promise.all([env.client.lookup("orders", "a"), advanceSeconds(1)]))[0].state).toBe("COMPLETED");
 });
 
 test("a shutdown records completions if the outage ends in time", async () => {
-  const r = rig(() => sleep(2000));
-  r.broker.send(["a"]);
-  const { stop } = r.start();
-  await elapse(1);
-  const outage = r.server.storeOutage();
+  const env = setupConsumer(() => sleep(2000));
+  env.broker.send(["a"]);
+  const { stop } = env.start();
+  await advanceSeconds(1);
+  const outage = env.server.storeOutage();
   void sleep(15_000).then(() => outage.end());
   await stop();
-  r.expectBroker(1, 1, 0);
-  expect(r.logged("warifu claims")).toBe(0);
+  env.expectDeliveredAckedReleased(1, 1, 0);
+  expect(env.logCount("warifu claims")).toBe(0);
 });
 
 test.each([false, true])("a shutdown names an interrupted event: hideEventIds %s", async (hideEventIds) => {
-  const r = rig(never);
-  r.broker.send(["secret"]);
-  const { stop } = r.start({ hideEventIds });
-  await elapse(1);
+  const env = setupConsumer(hang);
+  env.broker.send(["secret"]);
+  const { stop } = env.start({ hideEventIds });
+  await advanceSeconds(1);
   await stop();
-  expect([r.logged("warifu claims explain --consumer=orders "), r.logged("secret") === 0]).toEqual([1, hideEventIds]);
+  expect([env.logCount("warifu claims explain --consumer=orders "), env.logCount("secret") === 0]).toEqual([1, hideEventIds]);
 });
 
 test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about drainTimeoutMs", async (seconds, warnings) => {
-  const r = rig(() => sleep(seconds * 1000));
-  r.broker.expires = false;
-  r.broker.send(numbered("e", 40));
-  r.start();
+  const env = setupConsumer(() => sleep(seconds * 1000));
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", 40));
+  env.start();
   for (const later of [27, 120]) {
-    await elapse(later);
-    expect(r.logged("drainTimeoutMs", "terminationGracePeriodSeconds")).toBe(warnings);
+    await advanceSeconds(later);
+    expect(env.logCount("drainTimeoutMs", "terminationGracePeriodSeconds")).toBe(warnings);
   }
 });
 
 test("a hung handler is logged before older messages that wait", async () => {
-  const r = rig(({ id }) => (id === "hung" ? never() : Promise.reject(retryable("down"))));
-  r.broker.expires = false;
-  r.broker.send(numbered("e", 100));
-  r.start({ maxAttempts: 100, retryDelayMs: 60_000, maxPauseMs: 0 });
-  await elapse(2);
-  r.broker.send(["hung"]);
-  await elapse(35);
-  expect(r.logged("still unfinished", "hung")).toBe(1);
+  const env = setupConsumer(({ id }) => (id === "hung" ? hang() : Promise.reject(retryable("down"))));
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", 100));
+  env.start({ maxAttempts: 100, retryDelayMs: 60_000, maxPauseMs: 0 });
+  await advanceSeconds(2);
+  env.broker.send(["hung"]);
+  await advanceSeconds(35);
+  expect(env.logCount("still unfinished", "hung")).toBe(1);
 });
 
 test.each(["id", "skip", "orderKey"])("a hung %s is logged and does not block the shutdown", async (option) => {
-  const r = rig();
-  r.broker.send(["a", "b"]);
-  const { controller, ended } = r.start({ [option]: never });
-  await elapse(40);
-  expect(r.logged("still unfinished")).toBeGreaterThan(0);
+  const env = setupConsumer();
+  env.broker.send(["a", "b"]);
+  const { controller, ended } = env.start({ [option]: hang });
+  await advanceSeconds(40);
+  expect(env.logCount("still unfinished")).toBeGreaterThan(0);
   const done = vi.fn();
   controller.abort();
   void ended.then(done);
-  await elapse(29.9);
+  await advanceSeconds(29.9);
   expect(done).toHaveBeenCalledWith(undefined);
-  r.expectBroker(2, 0, 2);
+  env.expectDeliveredAckedReleased(2, 0, 2);
 });
 
 test("closing the client after a shutdown does not wait for the leases", async () => {
-  const r = rig(() => sleep(2000));
-  r.server.consumer("orders", { leaseMs: 600_000 });
-  r.broker.send(["a"]);
-  const { controller, ended } = r.start();
-  await elapse(1);
-  const outage = r.server.storeOutage();
+  const env = setupConsumer(() => sleep(2000));
+  env.server.consumer("orders", { leaseMs: 600_000 });
+  env.broker.send(["a"]);
+  const { controller, ended } = env.start();
+  await advanceSeconds(1);
+  const outage = env.server.storeOutage();
   const closed = vi.fn();
   controller.abort();
-  void ended.then(() => r.client.close()).catch(closed);
-  await elapse(60);
+  void ended.then(() => env.client.close()).catch(closed);
+  await advanceSeconds(60);
   expect(closed).toHaveBeenCalledWith(expect.objectContaining({ reason: "NOT_RECORDED" }));
   outage.end();
 });
 
 test("a crash marker whose release hangs does not delay the shutdown", async () => {
-  const r = rig(() => {
-    vi.spyOn(r.client, "release").mockImplementation(() => sleep(5000).then(() => undefined));
+  const env = setupConsumer(() => {
+    vi.spyOn(env.client, "release").mockImplementation(() => sleep(5000).then(() => undefined));
     return sleep(1e6);
   });
-  await crash(r, 2, ["a"]);
-  r.broker.send(["a"]);
-  const { controller, ended } = r.start();
-  await elapse(5);
+  await simulateCrashes(env, 2, ["a"]);
+  env.broker.send(["a"]);
+  const { controller, ended } = env.start();
+  await advanceSeconds(5);
   const stopped = vi.fn();
   void ended.then(stopped);
   controller.abort();
-  await elapse(29);
+  await advanceSeconds(29);
   expect(stopped).toHaveBeenCalled();
 });

@@ -2,7 +2,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { type ConsumerOptions, type Message, unavailable, withService } from "../../src/consumer.js";
 import { Batch } from "../../src/consumer/batch.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, numbered, rig } from "./rig.js";
+import { advanceSeconds, numberedIds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
 
@@ -27,83 +27,83 @@ const functions = Object.entries({
 } satisfies Record<string, (down: Down) => Partial<ConsumerOptions>>);
 
 test.each(functions)("an unavailable %s pauses the loop", async (_, options) => {
-  const r = rig();
-  r.broker.expires = false;
-  r.broker.send(numbered("e", 150), { key: "k" });
-  const { consumer } = r.start(options(downFor(120)));
-  await elapse(60);
+  const env = setupConsumer();
+  env.broker.expires = false;
+  env.broker.send(numberedIds("e", 150), { key: "k" });
+  const { consumer } = env.start(options(downFor(120)));
+  await advanceSeconds(60);
   expect(consumer.stats().received).toBeLessThan(41);
-  expect(r.logged("fetching paused until a configured function")).toBe(1);
-  r.expectEffects([]);
-  await elapse(70);
-  r.expectBroker(150, 150, 0);
-  expect(r.effects).toEqual(numbered("e", 150));
+  expect(env.logCount("fetching paused until a configured function")).toBe(1);
+  env.expectEffects([]);
+  await advanceSeconds(70);
+  env.expectDeliveredAckedReleased(150, 150, 0);
+  expect(env.effects).toEqual(numberedIds("e", 150));
 });
 
 test.each(functions)("restarts lose nothing while %s is unavailable", async (_, options) => {
-  const r = rig();
+  const env = setupConsumer();
   const given = options(downFor(60));
-  r.broker.limit = 3;
-  r.broker.send(["a", "b"]);
+  env.broker.limit = 3;
+  env.broker.send(["a", "b"]);
   for (let n = 0; n < 8; n++) {
-    const { controller, ended } = r.start(given);
-    await elapse(10);
+    const { controller, ended } = env.start(given);
+    await advanceSeconds(10);
     controller.abort();
-    await Promise.all([ended, elapse(1)]);
+    await Promise.all([ended, advanceSeconds(1)]);
   }
-  r.expectEffects(["a", "b"]);
-  r.expectDead([]);
+  env.expectEffects(["a", "b"]);
+  env.expectDeadLetters([]);
 });
 
 test.each(functions)("a batch leaves its messages while %s is unavailable", async (_, options) => {
-  const r = rig();
-  r.broker.send(["a", "b"]);
-  const deliveries = r.broker.queues.source.map((message) => ({ message, orderKey: "", position: message.id }));
-  const batch = new Batch({ ...r.options, ...options(downFor(Infinity)) });
-  const [failed] = await Promise.all([batch.process(deliveries, 60_000), elapse(10)]);
+  const env = setupConsumer();
+  env.broker.send(["a", "b"]);
+  const deliveries = env.broker.queues.source.map((message) => ({ message, orderKey: "", position: message.id }));
+  const batch = new Batch({ ...env.options, ...options(downFor(Infinity)) });
+  const [failed] = await Promise.all([batch.process(deliveries, 60_000), advanceSeconds(10)]);
   expect(failed.map(({ position }) => position)).toEqual(["a", "b"]);
-  r.expectEffects([]);
+  env.expectEffects([]);
 });
 
 test("keys that resolve out of order keep the messages in order", async () => {
-  const r = rig();
+  const env = setupConsumer();
   const down = downFor(60);
-  r.broker.send(["a", "b", "c"]);
-  r.start({ orderKey: ({ id }) => (id === "a" ? down("k") : id === "b" ? sleep(500).then(() => "k") : "k") });
-  await elapse(70);
-  expect(r.effects).toEqual(["a", "b", "c"]);
+  env.broker.send(["a", "b", "c"]);
+  env.start({ orderKey: ({ id }) => (id === "a" ? down("k") : id === "b" ? sleep(500).then(() => "k") : "k") });
+  await advanceSeconds(70);
+  expect(env.effects).toEqual(["a", "b", "c"]);
 });
 
 test("an async skip selects messages", async () => {
-  const r = rig();
-  r.broker.send(["a", "b"]);
-  r.start({ skip: ({ id }) => Promise.resolve(id === "a") });
-  await elapse(1);
-  r.expectEffects(["b"]);
-  r.expectBroker(2, 2, 0);
+  const env = setupConsumer();
+  env.broker.send(["a", "b"]);
+  env.start({ skip: ({ id }) => Promise.resolve(id === "a") });
+  await advanceSeconds(1);
+  env.expectEffects(["b"]);
+  env.expectDeliveredAckedReleased(2, 2, 0);
 });
 
 test("a function that is unavailable for one message delays no others", async () => {
-  const r = rig();
-  r.broker.send(["unknown schema"]);
-  r.start({ id: ({ id }) => (id === "unknown schema" ? downFor(1)(id) : id) });
-  await elapse(60);
-  r.broker.send(numbered("e", 50));
-  await elapse(20);
-  r.expectEffects(numbered("e", 50));
-  r.expectDead([]);
+  const env = setupConsumer();
+  env.broker.send(["unknown schema"]);
+  env.start({ id: ({ id }) => (id === "unknown schema" ? downFor(1)(id) : id) });
+  await advanceSeconds(60);
+  env.broker.send(numberedIds("e", 50));
+  await advanceSeconds(20);
+  env.expectEffects(numberedIds("e", 50));
+  env.expectDeadLetters([]);
 });
 
 test("an unavailable lookup keeps its message in order", async () => {
-  const r = rig();
-  r.server.consumer("orders", { hold: true });
-  await r.claimElsewhere("a");
+  const env = setupConsumer();
+  env.server.consumer("orders", { hold: true });
+  await env.claimElsewhere("a");
   const down = downFor(120);
   const recovery = { delayMs: 0, lookup: () => down({ found: false }) };
-  const handler = withService(r.client, ({ id }) => void r.effects.push(id), { recovery });
-  r.broker.send(["a", "b"], { key: "k" });
-  r.start({ handler });
-  await elapse(190);
-  r.expectBroker(2, 2, 0);
-  expect(r.effects).toEqual(["a", "b"]);
+  const handler = withService(env.client, ({ id }) => void env.effects.push(id), { recovery });
+  env.broker.send(["a", "b"], { key: "k" });
+  env.start({ handler });
+  await advanceSeconds(190);
+  env.expectDeliveredAckedReleased(2, 2, 0);
+  expect(env.effects).toEqual(["a", "b"]);
 });

@@ -5,13 +5,14 @@ import {
   activeLeaseId, crashRecordId, markerId, retryMarkerId, reuseRecordId, savedScheduleId, sharedCompletionId,
 } from "../../src/consumer/bookkeeping-names.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { elapse, rig } from "./rig.js";
+import { advanceSeconds, setupConsumer } from "./setup.js";
 import { DeliveryTrace, OutageTrace } from "./traces.js";
 
-const folder = new URL("../../../vectors/consumer/", import.meta.url);
-const read = (name: string) => readFileSync(new URL(name, folder), "utf8");
+// Runs the consumer loop's shared vectors. Each line of a trace is "input -> expected output" for one of its state machines.
+const directory = new URL("../../../vectors/consumer/", import.meta.url);
+const read = (name: string) => readFileSync(new URL(name, directory), "utf8");
 
-const traces = readdirSync(folder)
+const traces = readdirSync(directory)
   .filter((file) => file.endsWith(".txt"))
   .flatMap((file) => read(file).split("\ntrace: ").slice(1).map((text) => [file, text.split("\n")[0]!, text] as const));
 
@@ -53,15 +54,15 @@ const { startup, logs } = JSON.parse(read("worker.json")) as {
 
 test.each(startup)("startup warnings: $warnings", async ({ adapter, broker_window_ms: ms = 0, park_delay_ms: parkDelayMs, warnings }) => {
   vi.useFakeTimers();
-  const r = rig();
-  r.server.consumer("orders", { windowMs: 60_000, retentionMs: 3_600_000 });
+  const env = setupConsumer();
+  env.server.consumer("orders", { windowMs: 60_000, retentionMs: 3_600_000 });
   const reported = adapter === undefined ? [] : [{ code: adapter, message: "" }];
   const isAboutCopies = adapter === "DEAD_LETTERS_EXPIRE" || adapter === "FEWER_REPLICAS";
   const lists = isAboutCopies ? { warnings: [], copyWarnings: reported as CopyWarning[] } : { warnings: reported as Warning[] };
-  r.broker.settings = { ...lists, window: { ms, basis: "a test" } };
-  const consumer = createConsumer({ ...r.options, parkDelayMs });
+  env.broker.settings = { ...lists, window: { ms, basis: "a test" } };
+  const consumer = createConsumer({ ...env.options, parkDelayMs });
   const found = Promise.all([consumer.checkCopies(), consumer.check()]);
-  await elapse(1);
+  await advanceSeconds(1);
   vi.useRealTimers();
   expect((await found).flat().map(({ code }) => code)).toEqual(warnings);
 });
@@ -77,9 +78,9 @@ test.each(logs)("log line of a $fault", async ({ fault, line, typescript_line: w
     "failing skip": { skip: () => Promise.reject(new Error("bug")) },
   };
   expect(faults).toHaveProperty([fault]);
-  const r = rig(fault.startsWith("slow handler") ? slow : undefined);
-  r.broker.send(["a"], { headers: fault === "copy in the source" ? { "warifu-identity": "id=b" } : {} });
-  r.start(faults[fault]);
-  await elapse(60);
-  expect(r.logged(want)).toBeGreaterThan(0);
+  const env = setupConsumer(fault.startsWith("slow handler") ? slow : undefined);
+  env.broker.send(["a"], { headers: fault === "copy in the source" ? { "warifu-identity": "id=b" } : {} });
+  env.start(faults[fault]);
+  await advanceSeconds(60);
+  expect(env.logCount(want)).toBeGreaterThan(0);
 });

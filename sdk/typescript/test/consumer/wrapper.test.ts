@@ -1,83 +1,84 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type MessageHandler, withService } from "../../src/consumer.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { crash, marker } from "./crashes.js";
-import { elapse, Entry, rig } from "./rig.js";
+import { simulateCrashes, crashMarkerId } from "./crashes.js";
+import { advanceSeconds, LogEntry, setupConsumer } from "./setup.js";
 
+// A wrapper is an application's MessageHandler that delegates to the SDK's. Crash detection must work through it.
 beforeEach(() => void vi.useFakeTimers());
 
 test.each([1, 2])("a wrapper runs two events of a message at once after %i crashes", async (crashes) => {
-  const r = rig();
-  await crash(r, crashes, ["a"]);
-  const inner = r.options.handler;
+  const env = setupConsumer();
+  await simulateCrashes(env, crashes, ["a"]);
+  const inner = env.options.handler;
   const handle: MessageHandler["handle"] = async (call) => {
     if (call.event.id === "slow") return sleep(2000).then(() => ({ outcome: "GRANTED" }));
     const [first] = await Promise.all([inner.handle(call), inner.handle({ ...call, event: { ...call.event, id: "receipt" } })]);
     return first;
   };
-  r.broker.send(["slow", "a"]);
-  r.start({ handler: { ...inner, handle } });
-  await elapse(60);
-  expect(["a", "receipt"].map((id) => r.server.lookup("orders", id).state)).toEqual(["COMPLETED", "COMPLETED"]);
-  r.expectEffects(["a", "a"]);
+  env.broker.send(["slow", "a"]);
+  env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(60);
+  expect(["a", "receipt"].map((id) => env.server.lookup("orders", id).state)).toEqual(["COMPLETED", "COMPLETED"]);
+  env.expectEffects(["a", "a"]);
 });
 
-test("a call that outlives its wrapper learns of an expired lease", async () => {
-  const r = rig();
-  await crash(r, 1, ["a"]);
+test("a call that outlives its wrapper still sees the earlier lease expiry as a takeover", async () => {
+  const env = setupConsumer();
+  await simulateCrashes(env, 1, ["a"]);
   const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
-  const [second] = await Promise.all([r.client.claim({ consumer: "orders", id: "a", digests }), elapse(0.1)]);
-  if (second.decision === "GRANTED") await Promise.all([r.client.release(second.grant), elapse(0.1)]);
+  const [second] = await Promise.all([env.client.claim({ consumer: "orders", id: "a", digests }), advanceSeconds(0.1)]);
+  if (second.decision === "GRANTED") await Promise.all([env.client.release(second.grant), advanceSeconds(0.1)]);
   const seen: unknown[] = [];
-  const inner = withService(r.client, (_, grant) => void seen.push(grant));
+  const inner = withService(env.client, (_, grant) => void seen.push(grant));
   const handle = vi.fn<MessageHandler["handle"]>((call) => inner.handle(call));
   handle.mockImplementationOnce((call) => {
     void sleep(1).then(() => inner.handle(call));
     return Promise.resolve({ outcome: "IN_PROGRESS" });
   });
-  r.broker.send(["a"]);
-  r.start({ handler: { ...inner, handle } });
-  await elapse(1);
+  env.broker.send(["a"]);
+  env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(1);
   expect(seen).toMatchObject([{ attempt: 3, takeover: "LEASE_LAPSED" }]);
 });
 
 test("a wrapper that returns during the claim of the crash marker leaves it released", async () => {
-  const r = rig();
-  await crash(r, 2, ["a"]);
-  const claim = r.client.claim.bind(r.client);
-  vi.spyOn(r.client, "claim").mockImplementationOnce((...args) => sleep(1500).then(() => claim(...args)));
-  const inner = r.options.handler;
+  const env = setupConsumer();
+  await simulateCrashes(env, 2, ["a"]);
+  const claim = env.client.claim.bind(env.client);
+  vi.spyOn(env.client, "claim").mockImplementationOnce((...args) => sleep(1500).then(() => claim(...args)));
+  const inner = env.options.handler;
   const handle: MessageHandler["handle"] = (call) =>
     Promise.race([inner.handle(call), sleep(1000).then(() => ({ outcome: "IN_PROGRESS" as const }))]);
-  r.start({ handler: { ...inner, handle } });
-  await elapse(1); // a new worker's first takeovers wait for the parked copies
-  r.broker.send(["a"]);
-  await elapse(120);
-  r.expectEffects(["a"]);
-  expect(r.server.lookup("orders", marker("a")).state).toBe("RELEASED");
+  env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(1); // a new worker's first takeovers wait for the parked copies
+  env.broker.send(["a"]);
+  await advanceSeconds(120);
+  env.expectEffects(["a"]);
+  expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("RELEASED");
 });
 
 test("crash detection follows the event ID that a wrapper claims", async () => {
-  const r = rig();
-  await crash(r, 3, ["tenant/a"]);
-  const inner = r.options.handler;
+  const env = setupConsumer();
+  await simulateCrashes(env, 3, ["tenant/a"]);
+  const inner = env.options.handler;
   const handle: MessageHandler["handle"] = (call) => inner.handle({ ...call, event: { ...call.event, id: "tenant/a" } });
-  r.broker.send(["a"]);
-  const { consumer } = r.start({ handler: { ...inner, handle } });
-  await elapse(20);
-  r.expectEffects([]);
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(20);
+  env.expectEffects([]);
   expect(consumer.stats().parked).toBe(1);
 });
 
 test("a last delivery is parked if its adapter throws while it is identified", async () => {
-  const r = rig();
-  r.broker.limit = r.broker.firstCount = 3;
-  const entry = new Entry(1, "t");
+  const env = setupConsumer();
+  env.broker.limit = env.broker.firstCount = 3;
+  const entry = new LogEntry(1, "t");
   entry.stamp = () => {
     throw new Error("no stamp");
   };
-  r.broker.send(["a"], { raw: entry });
-  r.start({ id: ({ raw }) => String((raw as Entry).offset) });
-  await elapse(10);
-  expect(r.broker.forwards).toBe(1);
+  env.broker.send(["a"], { raw: entry });
+  env.start({ id: ({ raw }) => String((raw as LogEntry).offset) });
+  await advanceSeconds(10);
+  expect(env.broker.forwards).toBe(1);
 });

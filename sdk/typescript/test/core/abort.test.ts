@@ -3,18 +3,18 @@ import { expect, test } from "vitest";
 import { onAbort } from "../../src/runtime/abort.js";
 import { createMemoryServer } from "../../src/testing.js";
 
-test("however many wait, a signal has one listener, and each is called once", () => {
+test("onAbort adds one listener for many callbacks, and calls each subscribed one once", () => {
   const { signal, abort } = controller();
   const called: number[] = [];
-  const ends = Array.from({ length: 100 }, (_, i) => onAbort(signal, () => called.push(i)));
+  const unsubscribers = Array.from({ length: 100 }, (_, i) => onAbort(signal, () => called.push(i)));
   expect(getEventListeners(signal, "abort")).toHaveLength(1);
-  ends[7]?.();
+  unsubscribers[7]?.();
   abort();
   abort();
   expect(called).toEqual(Array.from({ length: 100 }, (_, i) => i).filter((i) => i !== 7));
 });
 
-test("the same function waits as often as it is given", () => {
+test("a callback that is subscribed twice is called twice", () => {
   const { signal, abort } = controller();
   let calls = 0;
   const count = (): void => {
@@ -27,7 +27,7 @@ test("the same function waits as often as it is given", () => {
   expect(calls).toBe(2);
 });
 
-test("a program's one signal may be passed to all of its calls", async () => {
+test("one signal shared by many calls leaks no listener and causes no warning", async () => {
   const warnings: string[] = [];
   const warned = (warning: Error): void => {
     warnings.push(warning.name);

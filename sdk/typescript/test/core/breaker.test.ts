@@ -4,9 +4,10 @@ import { Breaker } from "../../src/transport/breaker.js";
 import type { RoundTrip } from "../../src/transport/breaker.js";
 import fc from "../fast-check.js";
 
-const s = 1000;
-const [probeFirst, probeLast, probeTimeout] = [250, 1500, 500];
-const least = 0.001;
+// Tests the circuit breaker. It opens after a second of failed round trips, and then admits only occasional probe claims.
+const secondMs = 1000;
+const [probeIntervalMin, probeIntervalMax, probeTimeout] = [250, 1500, 500];
+const epsilon = 0.001;
 
 /** "half_open" means that the breaker is open and a probe is in flight. */
 type BreakerState = "closed" | "half_open" | "open";
@@ -16,239 +17,266 @@ afterEach(() => {
   Math.random = random;
 });
 
-/** A breaker on a clock that is set by hand. */
-class Bench {
+/** A breaker with a manual clock and a fixed Math.random. */
+class Harness {
   now = 0;
-  draw = 0;
+  random = 0;
   readonly breaker = new Breaker(() => this.now);
   readonly probes: RoundTrip[] = [];
 
   constructor() {
-    Math.random = () => this.draw;
+    Math.random = () => this.random;
   }
 
-  /** Something happens at a time, and the state is then. */
-  at(ms: number, what: Event): BreakerState {
+  /** Applies an event at the time `ms`, and returns the resulting state. */
+  at(ms: number, event: Event): BreakerState {
     this.now = ms;
-    what(this);
+    event(this);
     if (!this.breaker.open) return "closed";
     return this.probes.length > 0 ? "half_open" : "open";
   }
 }
 
-type Event = (b: Bench) => void;
+type Event = (harness: Harness) => void;
 
-/** A trip that took so long and was not answered. */
-function fails(tookMs: number): Event {
-  return (b) => {
-    const { now } = b;
-    b.now = now - tookMs;
-    const trip = b.breaker.beginAlways();
-    b.now = now;
+/** A round trip that fails now, after taking `tookMs`. */
+function failure(tookMs: number): Event {
+  return (harness) => {
+    const { now } = harness;
+    harness.now = now - tookMs;
+    const trip = harness.breaker.beginAlways();
+    harness.now = now;
     trip.failed();
   };
 }
 
-const answers: Event = (b) => {
-  b.breaker.beginAlways().responded();
+const response: Event = (harness) => {
+  harness.breaker.beginAlways().responded();
 };
 
-/** A claim that comes in and goes as far as it is let. */
-const claims: Event = (b) => {
-  if (b.breaker.admit() > 0) return;
-  const trip = b.breaker.begin();
-  if (!trip.refused) b.probes.push(trip);
+/** A claim, which becomes a probe in flight if the breaker admits it. */
+const claim: Event = (harness) => {
+  if (harness.breaker.admit() > 0) return;
+  const trip = harness.breaker.begin();
+  if (!trip.refused) harness.probes.push(trip);
 };
 
-const leaves: Event = (b) => {
-  b.probes.shift()?.canceled();
+const cancelProbe: Event = (harness) => {
+  harness.probes.shift()?.canceled();
 };
 
-function many(n: number, what: Event): Event {
-  return (b) => {
-    for (let i = 0; i < n; i++) what(b);
+function repeat(n: number, event: Event): Event {
+  return (harness) => {
+    for (let i = 0; i < n; i++) event(harness);
   };
 }
 
 /** A request that timed out, and a later one that failed. */
-const outage: Event = (b) => {
-  fails(2 * s)(b);
-  fails(0)(b);
+const outage: Event = (harness) => {
+  failure(2 * secondMs)(harness);
+  failure(0)(harness);
 };
 
 const isOpen = (breaker: Breaker): boolean => breaker.open;
 
-function opened(): Bench {
-  const b = new Bench();
-  b.at(2 * s, outage);
-  expect(b.breaker.open).toBe(true);
-  return b;
+function openBreaker(): Harness {
+  const harness = new Harness();
+  harness.at(2 * secondMs, outage);
+  expect(harness.breaker.open).toBe(true);
+  return harness;
 }
 
-describe("the machine", () => {
-  const open2 = [2 * s, outage, "open"] as const;
+describe("state transitions", () => {
+  const opensAt2s = [2 * secondMs, outage, "open"] as const;
+  // Each step has the time, the event and the expected state.
   const rows: Readonly<Record<string, readonly (readonly [number, Event, BreakerState])[]>> = {
-    "one trip is not enough, however long": [[100 * s, fails(99 * s), "closed"]],
-    "requests that time out together leave their retries a second": [
-      [5 * s, many(9, fails(5 * s)), "closed"], [5999, fails(5 * s), "closed"], [6 * s, fails(5 * s), "open"],
+    "one failed round trip does not open it, however long": [[100 * secondMs, failure(99 * secondMs), "closed"]],
+    "requests that time out together open it only after another second of failures": [
+      [
+        5 * secondMs, repeat(9, failure(5 * secondMs)), "closed",
+      ], [5999, failure(5 * secondMs), "closed"], [6 * secondMs, failure(5 * secondMs), "open"],
     ],
-    "many within a second are not": [
-      [10 * s, many(1000, fails(1)), "closed"], [10_998, fails(1), "closed"], [10_999, fails(1), "open"],
+    "many failures within one second do not open it": [
+      [10 * secondMs, repeat(1000, failure(1)), "closed"], [10_998, failure(1), "closed"], [10_999, failure(1), "open"],
     ],
-    "the silence begins with the last answer": [
-      [4 * s, answers, "closed"], [4999, fails(4 * s), "closed"], [4999, fails(4 * s), "closed"], [5 * s, fails(1), "open"],
+    "the second is counted from the last response": [
+      [4 * secondMs, response, "closed"], [
+        4999, failure(4 * secondMs), "closed",
+      ], [4999, failure(4 * secondMs), "closed"], [5 * secondMs, failure(1), "open"],
     ],
-    "an answer ends a run": [
-      [5 * s, fails(5 * s), "closed"], [5 * s, answers, "closed"], [6 * s, fails(5 * s), "closed"], [6001, fails(1), "open"],
+    "a response ends a run of failures": [
+      [
+        5 * secondMs, failure(5 * secondMs), "closed",
+      ], [5 * secondMs, response, "closed"], [6 * secondMs, failure(5 * secondMs), "closed"], [6001, failure(1), "open"],
     ],
-    "one slow key among others": [
-      [5 * s, fails(5 * s), "closed"], [5001, answers, "closed"], [10 * s, fails(5 * s), "closed"], [10_001, answers, "closed"],
-      [15 * s, fails(5 * s), "closed"], [15_001, answers, "closed"], [20 * s, fails(5 * s), "closed"],
+    "one slow key among healthy calls does not open it": [
+      [5 * secondMs, failure(5 * secondMs), "closed"], [5001, response, "closed"], [
+        10 * secondMs, failure(5 * secondMs), "closed",
+      ], [10_001, response, "closed"],
+      [
+        15 * secondMs, failure(5 * secondMs), "closed",
+      ], [15_001, response, "closed"], [20 * secondMs, failure(5 * secondMs), "closed"],
     ],
-    "one answer in ten does not end a run": [
-      [10 * s, many(9, fails(1)), "closed"], [10 * s, answers, "closed"], [11 * s, fails(1), "open"],
+    "one response in ten does not end a run of failures": [
+      [10 * secondMs, repeat(9, failure(1)), "closed"], [10 * secondMs, response, "closed"], [11 * secondMs, failure(1), "open"],
     ],
-    "two in ten do": [
-      [10 * s, many(9, fails(1)), "closed"], [10 * s, many(2, answers), "closed"], [11 * s, fails(1), "closed"],
+    "two responses in ten end it": [
+      [
+        10 * secondMs, repeat(9, failure(1)), "closed",
+      ], [10 * secondMs, repeat(2, response), "closed"], [11 * secondMs, failure(1), "closed"],
     ],
-    "failures far apart are no run": [[s, fails(s), "closed"], [12_001, fails(999), "closed"], [14 * s, fails(s), "open"]],
-    "failures of long trips are one": [[60 * s, fails(60 * s), "closed"], [120 * s, fails(60 * s), "open"]],
-    "a probe is let in when it is due, and half open while it is out": [
-      open2, [2 * s + probeFirst / 2 - least, claims, "open"], [2 * s + probeFirst / 2, claims, "half_open"],
-      [2 * s + probeFirst / 2, leaves, "open"],
+    "failures far apart are not one run": [
+      [secondMs, failure(secondMs), "closed"], [12_001, failure(999), "closed"], [14 * secondMs, failure(secondMs), "open"],
     ],
-    "one answer closes": [open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [3 * s, fails(2 * s), "closed"]],
+    "consecutive long failures are one run": [
+      [60 * secondMs, failure(60 * secondMs), "closed"], [120 * secondMs, failure(60 * secondMs), "open"],
+    ],
+    "a probe is admitted when due, and the breaker is half open while it is in flight": [
+      opensAt2s, [
+        2 * secondMs + probeIntervalMin / 2 - epsilon, claim, "open",
+      ], [2 * secondMs + probeIntervalMin / 2, claim, "half_open"],
+      [2 * secondMs + probeIntervalMin / 2, cancelProbe, "open"],
+    ],
+    "one response closes it": [
+      opensAt2s, [3 * secondMs, claim, "half_open"], [3 * secondMs, response, "closed"],
+      [3 * secondMs, failure(2 * secondMs), "closed"],
+    ],
     "calls from the last outage do not reopen it": [
-      open2, [3 * s, answers, "closed"], [7 * s, many(2, fails(4001)), "closed"],
-      [7 * s, fails(4 * s), "closed"], [7 * s, fails(0), "open"],
+      opensAt2s, [3 * secondMs, response, "closed"], [7 * secondMs, repeat(2, failure(4001)), "closed"],
+      [7 * secondMs, failure(4 * secondMs), "closed"], [7 * secondMs, failure(0), "open"],
     ],
-    "a completion closes it too, without a probe": [open2, [2 * s, answers, "closed"]],
-    "what fails while it is open keeps it so": [open2, [3 * s, claims, "half_open"], [4 * s, fails(s), "half_open"]],
-    "it opens again as it did at first": [
-      open2, [3 * s, claims, "half_open"], [3 * s, answers, "closed"], [4 * s, leaves, "closed"],
-      [4 * s, fails(s), "closed"], [4 * s, fails(0), "open"],
+    "a completion's response closes it without a probe": [opensAt2s, [2 * secondMs, response, "closed"]],
+    "a failure while it is open keeps it open": [
+      opensAt2s, [3 * secondMs, claim, "half_open"], [4 * secondMs, failure(secondMs), "half_open"],
+    ],
+    "it reopens under the same conditions": [
+      opensAt2s, [3 * secondMs, claim, "half_open"], [3 * secondMs, response, "closed"], [4 * secondMs, cancelProbe, "closed"],
+      [4 * secondMs, failure(secondMs), "closed"], [4 * secondMs, failure(0), "open"],
     ],
   };
   it.each(Object.entries(rows))("%s", (_, events) => {
-    const b = new Bench();
-    events.forEach(([at, what, want], i) => {
-      expect(b.at(at, what), `after event ${String(i)}, at ${String(at)}`).toBe(want);
+    const harness = new Harness();
+    events.forEach(([at, event, want], i) => {
+      expect(harness.at(at, event), `after event ${String(i)}, at ${String(at)}`).toBe(want);
     });
   });
 });
 
-it.each([0, 0.5, 0.999])("the time between probes doubles up to its bound, and half is jitter: %d", (draw) => {
-  const b = new Bench();
-  b.draw = draw;
-  b.at(2 * s, outage);
-  let last = 2 * s;
-  for (const between of [probeFirst, 500, 1000, probeLast, probeLast, probeLast]) {
-    const due = last + (between * (1 + draw)) / 2;
-    b.now = due - least;
-    const early = b.breaker.admit();
-    // Told to come when it is due, or up to half an interval later.
-    expect(early).toBeCloseTo(least + (draw * between) / 2, 6);
-    b.now = due;
-    expect(b.breaker.admit()).toBe(0);
+it.each([0, 0.5, 0.999])("the probe interval doubles up to its limit, and half of it is jitter (random: %d)", (draw) => {
+  const harness = new Harness();
+  harness.random = draw;
+  harness.at(2 * secondMs, outage);
+  let last = 2 * secondMs;
+  for (const interval of [probeIntervalMin, 500, 1000, probeIntervalMax, probeIntervalMax, probeIntervalMax]) {
+    const due = last + (interval * (1 + draw)) / 2;
+    harness.now = due - epsilon;
+    const early = harness.breaker.admit();
+    // The retry delay is the time until the probe is due, plus up to half an interval.
+    expect(early).toBeCloseTo(epsilon + (draw * interval) / 2, 6);
+    harness.now = due;
+    expect(harness.breaker.admit()).toBe(0);
     last = due;
   }
 });
 
-it.each([probeLast, 5 * s, 60 * s])("a sequential caller is refused between probes that take %d ms", (timeout) => {
-  const b = opened();
-  b.now += probeLast;
-  for (let i = 0; i < 10; i++) {
-    b.draw = i / 10;
-    expect(b.breaker.admit()).toBe(0);
-    const probe = b.breaker.begin();
-    b.now += timeout;
-    probe.failed();
-    const failedAt = b.now;
-    b.now = failedAt + probeFirst - least;
-    expect(b.breaker.admit() > 0, `after probe ${String(i)}`).toBe(true);
-    b.now = failedAt + probeLast;
-  }
-});
+it.each([probeIntervalMax, 5 * secondMs, 60 * secondMs])(
+  "a sequential caller is refused between probes that take %d ms",
+  (timeout) => {
+    const harness = openBreaker();
+    harness.now += probeIntervalMax;
+    for (let i = 0; i < 10; i++) {
+      harness.random = i / 10;
+      expect(harness.breaker.admit()).toBe(0);
+      const probe = harness.breaker.begin();
+      harness.now += timeout;
+      probe.failed();
+      const failedAt = harness.now;
+      harness.now = failedAt + probeIntervalMin - epsilon;
+      expect(harness.breaker.admit() > 0, `after probe ${String(i)}`).toBe(true);
+      harness.now = failedAt + probeIntervalMax;
+    }
+  },
+);
 
 it("other failures do not postpone the next probe", () => {
-  const b = opened();
+  const harness = openBreaker();
   const probeAfter = (failure: string): RoundTrip => {
-    expect(b.breaker.admit(), failure).toBe(0);
-    return b.breaker.begin();
+    expect(harness.breaker.admit(), failure).toBe(0);
+    return harness.breaker.begin();
   };
-  b.now += probeLast;
-  b.breaker.beginAlways().failed();
+  harness.now += probeIntervalMax;
+  harness.breaker.beginAlways().failed();
   const fast = probeAfter("a failed completion");
-  b.now += probeFirst - 1; // the next probe is due after probeFirst
+  harness.now += probeIntervalMin - 1; // the next probe is due after probeFirst
   fast.failed();
-  b.now += 1;
+  harness.now += 1;
   const older = probeAfter("a failure within the interval");
-  b.now += probeLast;
+  harness.now += probeIntervalMax;
   probeAfter("a hanging probe").failed();
-  b.now += probeLast;
+  harness.now += probeIntervalMax;
   older.failed();
   probeAfter("the failure of an older probe");
 });
 
-it("who is back is met within 2 s, and a probe is over when the next is due", () => {
-  expect(probeLast).toBeLessThanOrEqual(2 * s - probeTimeout);
-  expect(probeTimeout).toBeLessThanOrEqual(probeLast / 2);
+it("the probe constants detect recovery within 2 s, and end a probe before the next is due", () => {
+  expect(probeIntervalMax).toBeLessThanOrEqual(2 * secondMs - probeTimeout);
+  expect(probeTimeout).toBeLessThanOrEqual(probeIntervalMax / 2);
 });
 
-it("of what is queued when it opens one trip is sent for each probe, and only the first under way takes its time", () => {
-  const b = new Bench();
-  const asks = b.breaker.begin();
-  expect([asks.refused, asks.limitMs]).toEqual([false, 0]);
-  b.at(2 * s, outage);
-  expect(b.breaker.begin().refused).toBe(true);
+it("while open, each probe admits one round trip, with a short timeout if another is in flight", () => {
+  const harness = new Harness();
+  const closedTrip = harness.breaker.begin();
+  expect([closedTrip.refused, closedTrip.limitMs]).toEqual([false, 0]);
+  harness.at(2 * secondMs, outage);
+  expect(harness.breaker.begin().refused).toBe(true);
   const probe = (limitMs: number): RoundTrip => {
-    b.now += 2 * s;
-    expect(b.breaker.admit()).toBe(0);
-    const trip = b.breaker.begin();
+    harness.now += 2 * secondMs;
+    expect(harness.breaker.admit()).toBe(0);
+    const trip = harness.breaker.begin();
     expect([trip.refused, trip.limitMs]).toEqual([false, limitMs]);
-    expect(b.breaker.begin().refused, "a second trip for one probe").toBe(true);
+    expect(harness.breaker.begin().refused, "a second trip for one probe").toBe(true);
     return trip;
   };
   const [first, second] = [probe(0), probe(probeTimeout)];
-  b.breaker.beginAlways().failed(); // a completion
+  harness.breaker.beginAlways().failed(); // a completion
   const third = probe(probeTimeout);
   first.canceled();
   second.canceled();
   third.failed();
   const late = probe(0);
-  b.breaker.beginAlways().responded();
-  expect(b.breaker.begin().limitMs).toBe(0);
-  b.now += 2 * s;
-  outage(b);
-  const again = probe(probeTimeout); // one of the last time is still out
+  harness.breaker.beginAlways().responded();
+  expect(harness.breaker.begin().limitMs).toBe(0);
+  harness.now += 2 * secondMs;
+  outage(harness);
+  const again = probe(probeTimeout); // a probe from the previous outage is still in flight
   late.canceled();
   again.canceled();
   probe(0);
 });
 
-describe("what a trip that is over says of the other side", () => {
+describe("failures open the breaker, a response closes it, and a cancellation does neither", () => {
   const ends = [["responded", false, true], ["failed", true, false], ["canceled", false, false]] as const;
   const begins = {
-    claims: (b: Breaker): RoundTrip => {
-      b.admit();
-      return b.begin();
+    claims: (harness: Breaker): RoundTrip => {
+      harness.admit();
+      return harness.begin();
     },
-    always: (b: Breaker): RoundTrip => b.beginAlways(),
+    always: (harness: Breaker): RoundTrip => harness.beginAlways(),
   };
   const rows = ends.flatMap(([end, opens, closes]) =>
     Object.entries(begins).map(([kind, begin]) => ({ end, kind, begin, opens, closes })),
   );
   it.each(rows)("$end, $kind", ({ end, begin, opens, closes }) => {
-    const b = new Bench();
-    const { breaker } = b;
+    const harness = new Harness();
+    const { breaker } = harness;
     for (let i = 0; i < 2; i++) {
       const trip = begin(breaker);
-      b.now += s;
+      harness.now += secondMs;
       trip[end]();
     }
     expect(breaker.open).toBe(opens);
-    while (!isOpen(breaker)) b.at(b.now + s, fails(s));
-    b.now += probeLast;
+    while (!isOpen(breaker)) harness.at(harness.now + secondMs, failure(secondMs));
+    harness.now += probeIntervalMax;
     const trip = begin(breaker);
     expect(trip.refused).toBe(false);
     trip[end]();
@@ -256,81 +284,81 @@ describe("what a trip that is over says of the other side", () => {
   });
 });
 
-it("a probe that was let in and has not begun is none of the next time that it opens", () => {
-  const b = opened();
-  b.now += probeLast;
-  b.breaker.admit();
-  answers(b);
-  many(2, fails(0))(b);
-  b.now += 2 * s;
-  fails(s)(b);
-  expect([b.breaker.open, b.breaker.begin().refused]).toEqual([true, true]);
+it("a probe that was admitted but not started does not carry over to the next outage", () => {
+  const harness = openBreaker();
+  harness.now += probeIntervalMax;
+  harness.breaker.admit();
+  response(harness);
+  repeat(2, failure(0))(harness);
+  harness.now += 2 * secondMs;
+  failure(secondMs)(harness);
+  expect([harness.breaker.open, harness.breaker.begin().refused]).toEqual([true, true]);
 });
 
-it("while it is open neither gate lets claims through but for a probe", () => {
+it("while open, admit and begin both reject claims, except for a probe", () => {
   expect(new Breaker().admit()).toBe(0);
-  const b = opened();
-  expect(b.breaker.admit()).toBeGreaterThan(0);
-  expect(b.breaker.begin().refused).toBe(true);
-  b.now += probeLast;
-  b.breaker.admit();
-  const probe = b.breaker.begin();
+  const harness = openBreaker();
+  expect(harness.breaker.admit()).toBeGreaterThan(0);
+  expect(harness.breaker.begin().refused).toBe(true);
+  harness.now += probeIntervalMax;
+  harness.breaker.admit();
+  const probe = harness.breaker.begin();
   probe.canceled();
-  expect([probe.refused, b.breaker.open, b.breaker.begin().refused]).toEqual([false, true, true]);
+  expect([probe.refused, harness.breaker.open, harness.breaker.begin().refused]).toEqual([false, true, true]);
 });
 
-it("of a thousand that come at once as many trips are made as probes are due, and all others are told when to come", () => {
-  const b = opened();
-  let [told, sent] = [0, 0];
+it("of 20,000 claims in 2 s, only the due probes are sent, and the rest get a retry delay", () => {
+  const harness = openBreaker();
+  let [deferred, sent] = [0, 0];
   for (let i = 0; i < 20; i++) {
-    b.now += 100;
-    b.draw = i / 20;
+    harness.now += 100;
+    harness.random = i / 20;
     for (let n = 0; n < 1000; n++) {
-      const afterMs = b.breaker.admit();
-      if (afterMs === 0 && !b.breaker.begin().refused) sent++;
-      if (afterMs > 0 && afterMs <= (3 * probeLast) / 2) told++;
+      const afterMs = harness.breaker.admit();
+      if (afterMs === 0 && !harness.breaker.begin().refused) sent++;
+      if (afterMs > 0 && afterMs <= (3 * probeIntervalMax) / 2) deferred++;
     }
   }
-  expect(told + sent).toBe(20_000);
+  expect(deferred + sent).toBe(20_000);
   expect(sent).toBeGreaterThanOrEqual(3);
   expect(sent).toBeLessThanOrEqual(6);
 });
 
-it("whatever happens, an answer closes, and trips while it is open are bounded by time", () => {
+it("in random histories, a response closes the breaker, and probes are limited by elapsed time", () => {
   const draw = fc.double({ min: 0, max: 0.999, noNaN: true });
   const step = fc.record({ passed: fc.nat(300), what: fc.nat(19), took: fc.nat(5000), draw });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 400, size: "max" }), (steps) => {
-      const b = new Bench();
-      const { breaker } = b;
+      const harness = new Harness();
+      const { breaker } = harness;
       let [since, trips, due] = [0, 0, 0];
       for (const { passed, what, took, draw } of steps) {
-        b.now += passed;
-        b.draw = draw;
+        harness.now += passed;
+        harness.random = draw;
         const was = isOpen(breaker);
         if (what === 0) {
-          answers(b);
-          if (isOpen(breaker)) throw new Error("open after an answer");
+          response(harness);
+          if (isOpen(breaker)) throw new Error("still open after a response");
         } else if (what < 8) {
-          fails(Math.min(took, b.now))(b);
+          failure(Math.min(took, harness.now))(harness);
         } else {
           const afterMs = breaker.admit();
-          if (isOpen(breaker) && afterMs === 0) due = b.now + probeLast; // the next is let in by then
-          if (afterMs > 0 && b.now >= due) throw new Error("no probe is let in");
+          if (isOpen(breaker) && afterMs === 0) due = harness.now + probeIntervalMax; // the next probe must be admitted by then
+          if (afterMs > 0 && harness.now >= due) throw new Error("an overdue probe was not admitted");
           const trip = breaker.begin();
           if (was && !trip.refused) trips++;
           if (!trip.refused) trip.canceled();
         }
-        if (isOpen(breaker) && !was) [since, trips, due] = [b.now, 0, b.now + probeFirst];
-        const most = 4 + (b.now - since) / (probeLast / 2);
-        if (isOpen(breaker) && trips > most) throw new Error(`${String(trips)} trips, want at most ${String(most)}`);
+        if (isOpen(breaker) && !was) [since, trips, due] = [harness.now, 0, harness.now + probeIntervalMin];
+        const limit = 4 + (harness.now - since) / (probeIntervalMax / 2);
+        if (isOpen(breaker) && trips > limit) throw new Error(`${String(trips)} trips, want at most ${String(limit)}`);
       }
     }),
     { numRuns: 50 },
   );
 });
 
-describe("by the real clock", () => {
+describe("with the default clock", () => {
   beforeEach(() => {
     vi.useFakeTimers();
   });
@@ -338,15 +366,15 @@ describe("by the real clock", () => {
     vi.useRealTimers();
   });
 
-  it("it opens, refuses and lets probes in", () => {
+  it("the breaker opens, rejects claims, admits a probe and closes", () => {
     const breaker = new Breaker();
     for (let i = 0; i < 2; i++) {
       const trip = breaker.begin();
-      vi.advanceTimersByTime(s);
+      vi.advanceTimersByTime(secondMs);
       trip.failed();
     }
     expect(breaker.admit() > 0).toBe(true);
-    vi.advanceTimersByTime(probeFirst);
+    vi.advanceTimersByTime(probeIntervalMin);
     expect(breaker.admit()).toBe(0);
     breaker.begin().responded();
     expect(breaker.open).toBe(false);
@@ -354,11 +382,11 @@ describe("by the real clock", () => {
 });
 
 it.each([
-  [60 * s, "closed"],
-  [5 * s, "open"],
-])("%i ms after an outage that no probe has watched, it is %s", (idleMs, state) => {
-  const b = new Bench();
-  b.at(s, fails(s));
-  expect(b.at(3 * s, fails(s))).toBe("open");
-  expect(b.at(3 * s + idleMs, ({ breaker }) => void breaker.admit())).toBe(state);
+  [60 * secondMs, "closed"],
+  [5 * secondMs, "open"],
+])("%i ms after an outage without any probe, the breaker is %s", (idleMs, state) => {
+  const harness = new Harness();
+  harness.at(secondMs, failure(secondMs));
+  expect(harness.at(3 * secondMs, failure(secondMs))).toBe("open");
+  expect(harness.at(3 * secondMs + idleMs, ({ breaker }) => void breaker.admit())).toBe(state);
 });

@@ -6,18 +6,19 @@ import { CompletedCache, windowOf } from "../../src/fail-open/completed-cache.js
 import type { Completed } from "../../src/fail-open/completed-cache.js";
 import fc from "../fast-check.js";
 
+// Tests the client's cache of completed events, which deduplicates locally while it fails open.
 const second = 1000;
 const hour = 3_600_000;
 const day = 24 * hour;
-const least = 0.001;
+const epsilon = 0.001;
 const strict = { windowMs: 400 * day, acceptNoCommonScheme: false };
 
 function key(i: number): string {
   return eventKey("orders", `event-${String(i).padStart(6, "0")}`);
 }
 
-/** Digests of schemes and values by turns. */
-function ds(...pairs: readonly string[]): Digest[] {
+/** Builds digests from alternating schemes and values. */
+function digestList(...pairs: readonly string[]): Digest[] {
   const out: Digest[] = [];
   for (let i = 0; i < pairs.length; i += 2) {
     out.push({ scheme: pairs[i] ?? "", value: new TextEncoder().encode(pairs[i + 1]) });
@@ -25,78 +26,81 @@ function ds(...pairs: readonly string[]): Digest[] {
   return out;
 }
 
-function completed(left: string | number, windowMs = hour, more: Partial<Completed> = {}): Completed {
-  const body = typeof left === "string" ? new TextEncoder().encode(left) : new Uint8Array(left);
+function completed(bodyOrSize: string | number, windowMs = hour, overrides: Partial<Completed> = {}): Completed {
+  const body = typeof bodyOrSize === "string" ? new TextEncoder().encode(bodyOrSize) : new Uint8Array(bodyOrSize);
   const stored: Stored = {
     outcome: "SUCCEEDED", body, contentType: "", metadata: {}, omitted: "NONE", completedAt: undefined,
   };
-  return { stored, attemptId: "", windowMs, ...more };
+  return { stored, attemptId: "", windowMs, ...overrides };
 }
 
-function setup(bytesMax = 1 << 20): { recent: CompletedCache; now: { ms: number } } {
+function setup(bytesMax = 1 << 20): { cache: CompletedCache; now: { ms: number } } {
   const now = { ms: 1000 };
-  return { recent: new CompletedCache(bytesMax, () => now.ms), now };
+  return { cache: new CompletedCache(bytesMax, () => now.ms), now };
 }
 
-/** What is found, and what it left. */
-function finds(recent: CompletedCache, k: string, digests: readonly Digest[] = [], policy = strict): string {
-  const f = recent.find(k, digests, policy);
-  expect(recent.has(k, policy)).toBe(f.found !== "NONE");
+/** Summarizes a cache lookup: "SAME <body>" for a duplicate, "OTHER" for a digest mismatch, or "NONE". */
+function lookup(cache: CompletedCache, k: string, digests: readonly Digest[] = [], policy = strict): string {
+  const f = cache.find(k, digests, policy);
+  expect(cache.has(k, policy)).toBe(f.found !== "NONE");
   return f.found === "SAME" ? `SAME ${new TextDecoder().decode(f.stored.body)}`.trim() : f.found;
 }
 
-/** How many bytes an entry counts: the least memory that has room for it. */
+/** Returns the bytes that an entry is charged, found as the smallest cache that holds it. */
 function cost(k: string, digests: readonly Digest[], c: Completed): number {
   let [low, high] = [0, 1 << 20];
   while (low < high) {
     const middle = (low + high) >> 1;
-    const { recent } = setup(middle);
-    recent.put(k, digests, c);
-    if (recent.has(k, strict)) high = middle;
+    const { cache } = setup(middle);
+    cache.put(k, digests, c);
+    if (cache.has(k, strict)) high = middle;
     else low = middle + 1;
   }
   return low;
 }
 
-describe("digests", () => {
-  // What was kept, what is given, and what that is for a strict and for a lenient consumer.
+describe("digest comparison", () => {
+  // Columns: name, stored digests, claimed digests, the result, and the result with acceptNoCommonScheme.
   const rows: readonly (readonly [string, Digest[], Digest[], string, string])[] = [
     ["none on either side", [], [], "SAME", "SAME"],
-    ["the same", ds("a", "1"), ds("a", "1"), "SAME", "SAME"],
-    ["another", ds("a", "1"), ds("a", "2"), "OTHER", "OTHER"],
-    ["a part of it", ds("a", "12"), ds("a", "1"), "OTHER", "OTHER"],
-    ["one of two", ds("a", "1", "b", "2"), ds("b", "2"), "SAME", "SAME"],
-    ["one of two differs", ds("a", "1", "b", "2"), ds("a", "1", "b", "3"), "OTHER", "OTHER"],
-    ["in another order", ds("a", "1", "b", "2"), ds("b", "2", "a", "1"), "SAME", "SAME"],
-    ["a scheme more, on each", ds("a", "1", "b", "2"), ds("a", "1", "c", "2"), "SAME", "SAME"],
-    ["none kept", [], ds("a", "1"), "OTHER", "SAME"],
-    ["none given", ds("a", "1"), [], "OTHER", "SAME"],
-    ["no scheme in common", ds("a", "1"), ds("b", "1"), "OTHER", "SAME"],
-    ["schemes have their case", ds("a", "1"), ds("A", "1"), "OTHER", "SAME"],
-    ["a scheme that is another's value", ds("a", "b", "c", "d"), ds("b", "c"), "OTHER", "SAME"],
-    ["text moved over the seams", ds("ab", "c"), ds("a", "bc"), "OTHER", "SAME"],
-    ["the first of two common differs", ds("a", "1", "b", "2"), ds("a", "9", "b", "2"), "OTHER", "OTHER"],
+    ["the same", digestList("a", "1"), digestList("a", "1"), "SAME", "SAME"],
+    ["a different value", digestList("a", "1"), digestList("a", "2"), "OTHER", "OTHER"],
+    ["a prefix of the value", digestList("a", "12"), digestList("a", "1"), "OTHER", "OTHER"],
+    ["one of two", digestList("a", "1", "b", "2"), digestList("b", "2"), "SAME", "SAME"],
+    ["one of two differs", digestList("a", "1", "b", "2"), digestList("a", "1", "b", "3"), "OTHER", "OTHER"],
+    ["in another order", digestList("a", "1", "b", "2"), digestList("b", "2", "a", "1"), "SAME", "SAME"],
+    ["an extra scheme on each side", digestList("a", "1", "b", "2"), digestList("a", "1", "c", "2"), "SAME", "SAME"],
+    ["none stored", [], digestList("a", "1"), "OTHER", "SAME"],
+    ["none given", digestList("a", "1"), [], "OTHER", "SAME"],
+    ["no scheme in common", digestList("a", "1"), digestList("b", "1"), "OTHER", "SAME"],
+    ["scheme names are case-sensitive", digestList("a", "1"), digestList("A", "1"), "OTHER", "SAME"],
+    ["a scheme that is another's value", digestList("a", "b", "c", "d"), digestList("b", "c"), "OTHER", "SAME"],
+    [
+      "the same bytes with another boundary between scheme and value", digestList("ab", "c"), digestList("a", "bc"), "OTHER",
+      "SAME",
+    ],
+    ["the first of two common differs", digestList("a", "1", "b", "2"), digestList("a", "9", "b", "2"), "OTHER", "OTHER"],
   ];
-  it.each(rows)("%s", (_, kept, given, want, lenient) => {
-    const { recent } = setup();
-    recent.put(key(1), kept, completed(""));
-    expect(finds(recent, key(1), given)).toBe(want);
-    expect(finds(recent, key(1), given, { ...strict, acceptNoCommonScheme: true })).toBe(lenient);
+  it.each(rows)("%s", (_, stored, given, want, lenient) => {
+    const { cache } = setup();
+    cache.put(key(1), stored, completed(""));
+    expect(lookup(cache, key(1), given)).toBe(want);
+    expect(lookup(cache, key(1), given, { ...strict, acceptNoCommonScheme: true })).toBe(lenient);
   });
 
-  it("every byte counts", () => {
-    const { recent } = setup();
+  it("a difference in any byte is a mismatch", () => {
+    const { cache } = setup();
     const all = Uint8Array.from({ length: 64 }, (_, i) => i * 4);
-    recent.put(key(1), [{ scheme: "raw", value: all }], completed(""));
-    expect(finds(recent, key(1), [{ scheme: "raw", value: new Uint8Array(all) }])).toBe("SAME");
+    cache.put(key(1), [{ scheme: "raw", value: all }], completed(""));
+    expect(lookup(cache, key(1), [{ scheme: "raw", value: new Uint8Array(all) }])).toBe("SAME");
     for (let i = 0; i < all.length; i++) {
       const other = new Uint8Array(all);
       other[i] = (other[i] ?? 0) ^ 0x80;
-      expect(finds(recent, key(1), [{ scheme: "raw", value: other }])).toBe("OTHER");
+      expect(lookup(cache, key(1), [{ scheme: "raw", value: other }])).toBe("OTHER");
     }
   });
 
-  it("no pair of digest sets means something else here than in the contract's rule", () => {
+  it("random digest sets follow the server's rule", () => {
     const sets = fc.uniqueArray(
       fc.record({ scheme: fc.constantFrom("a", "b", "c", "d"), value: fc.constantFrom(0, 0, 200) }),
       { selector: (d) => d.scheme, maxLength: 4 },
@@ -104,148 +108,149 @@ describe("digests", () => {
     const digestsOf = (set: readonly { scheme: string; value: number }[]): Digest[] =>
       set.map(({ scheme, value }) => ({ scheme, value: Uint8Array.of(value) }));
     fc.assert(
-      fc.property(sets, sets, fc.boolean(), (kept, given, acceptNoCommonScheme) => {
-        const { recent } = setup();
-        recent.put(key(1), digestsOf(kept), completed(""));
-        const common = given.flatMap((g) => kept.filter((k) => k.scheme === g.scheme).map((k) => k.value === g.value));
-        const none = kept.length + given.length === 0 || acceptNoCommonScheme;
+      fc.property(sets, sets, fc.boolean(), (stored, given, acceptNoCommonScheme) => {
+        const { cache } = setup();
+        cache.put(key(1), digestsOf(stored), completed(""));
+        const common = given.flatMap((g) => stored.filter((k) => k.scheme === g.scheme).map((k) => k.value === g.value));
+        const none = stored.length + given.length === 0 || acceptNoCommonScheme;
         const same = common.length > 0 ? common.every(Boolean) : none;
-        expect(finds(recent, key(1), digestsOf(given), { ...strict, acceptNoCommonScheme })).toBe(same ? "SAME" : "OTHER");
+        expect(lookup(cache, key(1), digestsOf(given), { ...strict, acceptNoCommonScheme })).toBe(same ? "SAME" : "OTHER");
       }),
       { numRuns: 300 },
     );
   });
 });
 
-it("a completed key is what it was until its time is over, and may then be remembered anew", () => {
-  const { recent, now } = setup();
-  const [k, seven, eight] = [key(7), ds("sha256", "7"), ds("sha256", "8")];
-  expect(finds(recent, k, seven)).toBe("NONE");
-  recent.put(k, seven, completed("never", 0));
-  expect(finds(recent, k, seven)).toBe("NONE");
-  recent.put(k, seven, completed("first", hour));
-  recent.put(k, eight, completed("second", 2 * hour));
-  recent.put(k, seven, completed("third", 2 * hour));
-  expect(finds(recent, k, seven)).toBe("SAME first");
-  expect(finds(recent, k, eight)).toBe("OTHER");
-  expect(finds(recent, eventKey("other", "event-000007"), seven)).toBe("NONE");
-  expect(finds(recent, key(8), seven)).toBe("NONE");
-  now.ms += hour - least;
-  expect(finds(recent, k, seven)).toBe("SAME first");
-  now.ms += least;
-  expect(finds(recent, k, seven)).toBe("NONE");
-  expect(finds(recent, k, eight)).toBe("NONE");
-  recent.put(k, eight, completed("anew", hour));
-  expect(finds(recent, k, eight)).toBe("SAME anew");
-  expect(finds(recent, k, seven)).toBe("OTHER");
+it("an entry keeps its first result until it expires, and can then be replaced", () => {
+  const { cache, now } = setup();
+  const [k, seven, eight] = [key(7), digestList("sha256", "7"), digestList("sha256", "8")];
+  expect(lookup(cache, k, seven)).toBe("NONE");
+  cache.put(k, seven, completed("never", 0));
+  expect(lookup(cache, k, seven)).toBe("NONE");
+  cache.put(k, seven, completed("first", hour));
+  cache.put(k, eight, completed("second", 2 * hour));
+  cache.put(k, seven, completed("third", 2 * hour));
+  expect(lookup(cache, k, seven)).toBe("SAME first");
+  expect(lookup(cache, k, eight)).toBe("OTHER");
+  expect(lookup(cache, eventKey("other", "event-000007"), seven)).toBe("NONE");
+  expect(lookup(cache, key(8), seven)).toBe("NONE");
+  now.ms += hour - epsilon;
+  expect(lookup(cache, k, seven)).toBe("SAME first");
+  now.ms += epsilon;
+  expect(lookup(cache, k, seven)).toBe("NONE");
+  expect(lookup(cache, k, eight)).toBe("NONE");
+  cache.put(k, eight, completed("anew", hour));
+  expect(lookup(cache, k, eight)).toBe("SAME anew");
+  expect(lookup(cache, k, seven)).toBe("OTHER");
 });
 
-describe("the window", () => {
+describe("an entry expires at the end of the redelivery window", () => {
+  // Columns: name, the window at insertion, the completion's age, the current window, and the time left.
   it.each([
-    ["a completion of some age has the rest of it", hour, hour / 2, hour, hour / 2],
-    ["one that is older than that is not remembered", hour, hour, 400 * day, 0],
-    ["the one in force may be shorter than the one it was put with", day, 0, hour, hour],
-    ["and counts from the completion", day, hour / 2, hour, hour / 2],
-    ["a longer one brings nothing back", hour, 0, day, hour],
-    ["where none is known it is a day", 400 * day, 0, 0, day],
-  ])("%s", (_, windowMs, ageMs, inForceMs, leftMs) => {
-    const { recent, now } = setup();
-    const policy = { ...strict, windowMs: inForceMs };
-    recent.put(key(1), [], completed("x", windowMs, { ageMs }));
+    ["an older completion gets the rest of the window", hour, hour / 2, hour, hour / 2],
+    ["a completion as old as the window is not cached", hour, hour, 400 * day, 0],
+    ["a shorter current window applies", day, 0, hour, hour],
+    ["a shorter current window counts from the completion", day, hour / 2, hour, hour / 2],
+    ["a longer current window does not extend the entry", hour, 0, day, hour],
+    ["an unknown window counts as a day", 400 * day, 0, 0, day],
+  ])("%s", (_, windowMs, ageMs, currentWindowMs, leftMs) => {
+    const { cache, now } = setup();
+    const policy = { ...strict, windowMs: currentWindowMs };
+    cache.put(key(1), [], completed("x", windowMs, { ageMs }));
     now.ms += leftMs;
-    expect(finds(recent, key(1), [], policy)).toBe("NONE");
-    now.ms -= least;
-    expect(finds(recent, key(1), [], policy)).toBe(leftMs > 0 ? "SAME x" : "NONE");
+    expect(lookup(cache, key(1), [], policy)).toBe("NONE");
+    now.ms -= epsilon;
+    expect(lookup(cache, key(1), [], policy)).toBe(leftMs > 0 ? "SAME x" : "NONE");
   });
 
-  it("is the policy's, or a day", () => {
+  it("windowOf defaults to a day", () => {
     expect([0, 5, hour].map((windowMs) => windowOf({ windowMs }))).toEqual([day, 5, hour]);
   });
 });
 
-describe("what is kept", () => {
+describe("a cached result", () => {
   const full: Stored = {
     outcome: "REJECTED", body: Uint8Array.of(0, 200, 7), contentType: "text/plain", metadata: { a: "1", ["__proto__"]: "2" },
     omitted: "NONE", completedAt: new Date(1_700_000_000_000),
   };
   const copy = (): Stored => structuredClone(full);
 
-  it("is all of it, and whose it was", () => {
-    const { recent } = setup();
-    recent.put(key(1), [], { stored: full, attemptId: "a", windowMs: hour });
-    expect(recent.find(key(1), [], strict)).toEqual({ found: "SAME", attemptId: "a", stored: full });
+  it("has every stored field and the attempt ID", () => {
+    const { cache } = setup();
+    cache.put(key(1), [], { stored: full, attemptId: "a", windowMs: hour });
+    expect(cache.find(key(1), [], strict)).toEqual({ found: "SAME", attemptId: "a", stored: full });
   });
 
-  it("does not change with the caller's memory, before or after", () => {
-    const { recent } = setup();
+  it("is copied on write and on read", () => {
+    const { cache } = setup();
     const [given, value] = [copy(), new TextEncoder().encode("digest")];
     const change = (s: Stored): void => {
       s.body.fill(9);
       Object.assign(s.metadata, { a: "9", b: "9" });
       s.completedAt?.setTime(9);
     };
-    recent.put(key(1), [{ scheme: "raw", value }, { scheme: "b", value }], { stored: given, attemptId: "a", windowMs: hour });
+    cache.put(key(1), [{ scheme: "raw", value }, { scheme: "b", value }], { stored: given, attemptId: "a", windowMs: hour });
     value.fill(9);
     change(given);
     for (let i = 0; i < 2; i++) {
-      const f = recent.find(key(1), ds("b", "digest", "raw", "digest"), strict);
+      const f = cache.find(key(1), digestList("b", "digest", "raw", "digest"), strict);
       expect(f).toMatchObject({ found: "SAME", stored: full });
       if (f.found === "SAME") change(f.stored);
     }
   });
 
   it.each([[64 << 10, 64 << 10, "NONE"], [(64 << 10) + 1, 0, "BATCH_BUDGET"]])(
-    "of a body of %d bytes is %d", (length, want, omitted) => {
-      const { recent } = setup();
-      recent.put(key(1), [], completed(length));
-      const f = recent.find(key(1), [], strict);
+    "with a body of %d bytes keeps %d", (length, want, omitted) => {
+      const { cache } = setup();
+      cache.put(key(1), [], completed(length));
+      const f = cache.find(key(1), [], strict);
       expect(f.found === "SAME" && [f.stored.body.length, f.stored.omitted]).toEqual([want, omitted]);
     },
   );
 
-  it("keeps why there is no body", () => {
-    const { recent } = setup();
-    recent.put(key(1), [], { stored: { ...copy(), body: new Uint8Array(), omitted: "SHREDDED" }, attemptId: "", windowMs: hour });
-    expect(recent.find(key(1), [], strict)).toMatchObject({ stored: { body: new Uint8Array(), omitted: "SHREDDED" } });
+  it("keeps the reason for an omitted body", () => {
+    const { cache } = setup();
+    cache.put(key(1), [], { stored: { ...copy(), body: new Uint8Array(), omitted: "SHREDDED" }, attemptId: "", windowMs: hour });
+    expect(cache.find(key(1), [], strict)).toMatchObject({ stored: { body: new Uint8Array(), omitted: "SHREDDED" } });
   });
 });
 
-describe("the room", () => {
-  const each = cost(key(0), [], completed("v"));
+describe("capacity", () => {
+  const entryBytes = cost(key(0), [], completed("v"));
 
-  it("is for the newest, whatever their sizes and however often others were met; what can never fit pushes nobody out", () => {
-    const { recent } = setup(10 * each);
+  it("the oldest entries are evicted regardless of hits, and an entry that can never fit evicts nothing", () => {
+    const { cache } = setup(10 * entryBytes);
     for (let i = 0; i < 30; i++) {
-      recent.put(key(i), [], completed("v"));
-      for (let n = 0; n < 10; n++) recent.has(key(0), strict);
+      cache.put(key(i), [], completed("v"));
+      for (let n = 0; n < 10; n++) cache.has(key(0), strict);
     }
-    for (let i = 0; i < 30; i++) expect(finds(recent, key(i))).toBe(i >= 20 ? "SAME v" : "NONE");
-    recent.put(key(98), [], completed(10 * each));
-    expect(finds(recent, key(98))).toBe("NONE");
-    expect(finds(recent, key(20))).toBe("SAME v");
-    recent.put(key(99), [], completed(7 * each));
-    expect([99, 27, 28].map((i) => recent.has(key(i), strict))).toEqual([true, false, true]);
+    for (let i = 0; i < 30; i++) expect(lookup(cache, key(i))).toBe(i >= 20 ? "SAME v" : "NONE");
+    cache.put(key(98), [], completed(10 * entryBytes));
+    expect(lookup(cache, key(98))).toBe("NONE");
+    expect(lookup(cache, key(20))).toBe("SAME v");
+    cache.put(key(99), [], completed(7 * entryBytes));
+    expect([99, 27, 28].map((i) => cache.has(key(i), strict))).toEqual([true, false, true]);
   });
 
-  it("is none where there is none", () => {
-    const { recent } = setup(0);
-    recent.put(key(1), [], completed(""));
-    expect(finds(recent, key(1))).toBe("NONE");
+  it("a cache of size 0 stores nothing", () => {
+    const { cache } = setup(0);
+    cache.put(key(1), [], completed(""));
+    expect(lookup(cache, key(1))).toBe("NONE");
   });
 
-  it("of what is expired is had again before that of others", () => {
-    const { recent, now } = setup(100 * each);
-    recent.put(key(0), [], completed("v", hour));
-    for (let i = 1; i < 100; i++) recent.put(key(i), [], completed("v", 60 * second));
-    now.ms += hour; // the first too
-    for (let i = 0; i < 100; i++) recent.put(key(1000 + i), [], completed("v"));
-    for (let i = 0; i < 100; i++) expect(recent.has(key(1000 + i), strict)).toBe(true);
+  it("new entries can use all the space of expired ones", () => {
+    const { cache, now } = setup(100 * entryBytes);
+    cache.put(key(0), [], completed("v", hour));
+    for (let i = 1; i < 100; i++) cache.put(key(i), [], completed("v", 60 * second));
+    now.ms += hour; // the first entry expires too
+    for (let i = 0; i < 100; i++) cache.put(key(1000 + i), [], completed("v"));
+    for (let i = 0; i < 100; i++) expect(cache.has(key(1000 + i), strict)).toBe(true);
   });
 
-  it("counts texts, digests, metadata and bodies", () => {
+  it("an entry is charged for its key, digests, metadata and body", () => {
     const stored: Stored = { ...completed("").stored, metadata: { a: "1" } };
     const costs = [
-      cost(key(1), [], completed("")), cost(`${key(1)}123`, [], completed("")), cost(key(1), ds("s", "1"), completed("")),
+      cost(key(1), [], completed("")), cost(`${key(1)}123`, [], completed("")), cost(key(1), digestList("s", "1"), completed("")),
       cost(key(1), [], completed("", hour, { stored })), cost(key(1), [], completed(1)), cost(key(1), [], completed(1001)),
     ];
     const [bare = 0] = costs;
@@ -253,7 +258,7 @@ describe("the room", () => {
   });
 });
 
-it("a key is known exactly if it is not expired and all that came since fits beside it", () => {
+it("in random histories, a key is cached exactly if it is unexpired and fits with all newer entries", () => {
   const step = fc.record({
     passed: fc.nat(2), key: fc.nat(39), size: fc.oneof({ weight: 50, arbitrary: fc.nat(599) }, fc.constant(9000)),
     lasts: fc.integer({ min: 1, max: 60 }), look: fc.nat(39),
@@ -261,23 +266,25 @@ it("a key is known exactly if it is not expired and all that came since fits bes
   fc.assert(
     fc.property(fc.array(step, { maxLength: 200, size: "max" }), (steps) => {
       const bytesMax = 9000;
-      const { recent, now } = setup(bytesMax);
-      const came: { key: number; expires: number; bytes: number }[] = [];
+      const { cache, now } = setup(bytesMax);
+      const inserted: { key: number; expires: number; bytes: number }[] = [];
       const known = (k: number): boolean => {
-        let room = bytesMax;
-        for (const p of [...came].reverse()) {
-          room -= p.bytes;
-          if (room < 0) return false;
+        let freeBytes = bytesMax;
+        for (const p of [...inserted].reverse()) {
+          freeBytes -= p.bytes;
+          if (freeBytes < 0) return false;
           if (p.key === k) return now.ms < p.expires;
         }
         return false;
       };
       for (const { passed, key: k, size, lasts, look } of steps) {
         now.ms += passed * second;
-        const bytes = costs(size);
-        if (!known(k) && bytes <= bytesMax) came.push({ key: k, expires: now.ms + lasts * second, bytes });
-        recent.put(key(k), [], completed(size, lasts * second));
-        if (recent.has(key(look), strict) !== known(look)) throw new Error(`event ${String(look)}: ${String(known(look))}`);
+        const bytes = costOfBody(size);
+        if (!known(k) && bytes <= bytesMax) inserted.push({ key: k, expires: now.ms + lasts * second, bytes });
+        cache.put(key(k), [], completed(size, lasts * second));
+        if (cache.has(key(look), strict) !== known(look)) throw new Error(
+          `has(event ${String(look)}) should be ${String(known(look))}`,
+        );
       }
     }),
     { numRuns: 50 },
@@ -286,12 +293,12 @@ it("a key is known exactly if it is not expired and all that came since fits bes
 
 const costOfNone = cost(key(0), [], completed(""));
 const costOfOne = cost(key(0), [], completed(1)) - 1;
-function costs(size: number): number {
+function costOfBody(size: number): number {
   return size === 0 ? costOfNone : costOfOne + size;
 }
 
 // vitest.config.ts runs this file with V8 flags that make the heap size reproducible.
-describe("bytes", () => {
+describe("heap usage", () => {
   const heap = (): number => {
     gc!();
     gc!();
@@ -299,13 +306,13 @@ describe("bytes", () => {
     return heapUsed + external;
   };
 
-  // Texts are counted twice as long as V8 keeps most, and so may be half of what is counted.
+  // Strings are charged two bytes per character, and V8 stores most in one. So the heap may grow by only half the charge.
   it.each([
     ["bare", 0, 0, 0, 4000], ["a digest", 1, 0, 36, 3000], ["digests", 8, 0, 36, 1000],
     ["a short result", 1, 30, 36, 2000], ["a result", 1, 1024, 36, 2000], ["a map that just grew", 0, 0, 0, 4200],
-  ])("are honest: %s", (_, digests, body, attempt, n) => {
+  ])("matches the charged bytes: %s", (_, digests, body, attempt, n) => {
     const before = heap();
-    const recent = new CompletedCache(1 << 30);
+    const cache = new CompletedCache(1 << 30);
     let counted = 0;
     for (let i = 0; i < n; i++) {
       const given = Array.from({ length: digests }, (_, d) => ({
@@ -313,36 +320,36 @@ describe("bytes", () => {
       }));
       const c = completed(body, hour, { attemptId: String(i).padStart(attempt, "0").slice(0, attempt) });
       if (i === 0) counted = n * cost(key(i), given, c);
-      recent.put(key(i), given, c);
+      cache.put(key(i), given, c);
     }
     const grown = heap() - before;
-    expect(recent.has(key(0), strict)).toBe(true);
+    expect(cache.has(key(0), strict)).toBe(true);
     expect(grown).toBeLessThan(counted * 1.05);
     expect(grown).toBeGreaterThan(counted * 0.5);
   });
 
-  it("of what is expired are free again as others come", () => {
-    const { recent, now } = setup(1 << 30);
+  it("of expired entries is freed as new ones arrive", () => {
+    const { cache, now } = setup(1 << 30);
     const before = heap();
-    for (let i = 0; i < 400; i++) recent.put(key(i), [], completed(64 << 10, second));
+    for (let i = 0; i < 400; i++) cache.put(key(i), [], completed(64 << 10, second));
     expect(heap() - before).toBeGreaterThan(400 * (64 << 10));
     now.ms += second;
-    for (let i = 0; i < 50; i++) recent.put(key(1000 + i), [], completed(""));
+    for (let i = 0; i < 50; i++) cache.put(key(1000 + i), [], completed(""));
     expect(heap() - before).toBeLessThan(2 << 20);
-    expect(recent.has(key(1000), strict)).toBe(true);
+    expect(cache.has(key(1000), strict)).toBe(true);
   });
 
-  it("a message does not stay in memory for what was cut from it", () => {
-    const { recent } = setup();
+  it("does not include a large string that a cached substring was sliced from", () => {
+    const { cache } = setup();
     const before = heap();
     for (let i = 0; i < 30; i++) {
       const message = Buffer.alloc(1 << 20, `${String(i)} and so on; `).toString("latin1");
       const cut = (n: number): string => message.slice(n, n + 40);
       const c = completed("", hour, { attemptId: cut(0) });
       const stored = { ...c.stored, contentType: cut(50), metadata: { [cut(100)]: cut(150) } };
-      recent.put(eventKey(cut(200), cut(250)), ds(cut(300), cut(350)), { ...c, stored });
+      cache.put(eventKey(cut(200), cut(250)), digestList(cut(300), cut(350)), { ...c, stored });
     }
     expect(heap() - before).toBeLessThan(4 << 20);
-    expect(recent.has("", strict)).toBe(false); // it lives until here
+    expect(cache.has("", strict)).toBe(false); // keeps the cache reachable until here
   });
 });

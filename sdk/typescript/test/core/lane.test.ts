@@ -1,4 +1,7 @@
-/** Claims and completions in the shared lane, over a transport that records its requests. */
+/**
+ * Tests the shared lane, in which a lightly loaded client sends a batch of claims and a batch of completions as one request.
+ * The fake transport records such a pair as "claim 2,3 + complete 1".
+ */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { type ClientOptions, configOf } from "../../src/api/options.js";
@@ -44,7 +47,7 @@ function setUp(pairs = true, options: ClientOptions = {}) {
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "Date", "performance"] }));
 afterEach(() => void vi.useRealTimers());
 
-test("calls that wait for a request share the next one with its callers", async () => {
+test("claims that queue behind a request are paired with its caller's completion", async () => {
   const { requests, respond, claim, complete } = setUp();
   void claim(1).then(async () => {
     for (let turn = 0; turn < 20; turn++) await Promise.resolve(); // the layers of `do`, and a quick handler
@@ -71,7 +74,7 @@ test.each<[string, boolean, ClientOptions, number]>([
   ["the server is far", false, {}, 1],
   ["the program sets the senders", true, { batching: { senders: 2 } }, 1],
   ["there are many calls", true, {}, 8],
-])("calls travel apart if %s", async (_, pairs, options, claims) => {
+])("claims and completions are sent separately if %s", async (_, pairs, options, claims) => {
   const { requests, claim, complete } = setUp(pairs, options);
   const items = Array.from({ length: claims }, (_, n) => n);
   void Promise.all([...items.map(claim), complete(9)]);

@@ -1,4 +1,7 @@
-/** How work that ended with its request is found. test/runtimes/workerd.integration.test.ts runs it on workerd itself. */
+/**
+ * workerd stops background work when its request ends. These tests check how the SDK detects such lost work.
+ * test/runtimes/workerd.integration.test.ts tests it on workerd itself.
+ */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type * as Workerd from "../../src/runtime/workerd.js";
@@ -35,7 +38,7 @@ test("a stall during the check does not make running work count as lost", async 
   expect(onLost).not.toHaveBeenCalled();
 });
 
-test("work is recovered once, even if the request that first looked for it has ended too", async () => {
+test("lost work is recovered once, even if the request that first checked for it has ended too", async () => {
   const onLost = vi.fn();
   void workerd.keepAlive(forever, onLost);
   stall();

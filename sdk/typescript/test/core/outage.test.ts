@@ -8,44 +8,44 @@ import { backoff, sleep } from "../../src/runtime/clock.js";
 const second = 1000;
 const [tries, delayMinMs, delayMaxMs, timeoutMs] = [3, 50, 2000, 5000];
 
-/** Calls as a client makes them, one request for each, to a server that may be away. */
-class Outage {
+/** Models a client's calls through the real retry budget and circuit breaker, one request each, to a server that can go down. */
+class ClientModel {
   readonly budget = new RetryBudget(delayMaxMs, timeoutMs);
   readonly breaker = new Breaker();
   down = false;
-  /** Claims that were asked for, first sends, those of completions among them, and resends, while it is away. */
-  asked = 0;
-  first = 0;
+  /** Counted while the server is down: claims requested, first sends, first sends of completions, and resends. */
+  claims = 0;
+  firstSends = 0;
   completions = 0;
-  more = 0;
+  resends = 0;
   failed = 0;
   opened = 0;
 
-  /** `asks`: claims are sent whatever the breaker says, so that the budget shows alone. */
+  /** With `bypassBreaker`, claims are sent even if the breaker is open, so only the retry budget limits them. */
   constructor(
     private readonly hangs: boolean,
-    private readonly asks: boolean,
+    private readonly bypassBreaker: boolean,
   ) {}
 
   async do(): Promise<void> {
-    if (this.down) this.asked++;
+    if (this.down) this.claims++;
     if (!(await this.call("claim"))) {
       this.failed++;
       return;
     }
-    await sleep(second); // so that some complete into the outage
+    await sleep(second); // so that some completions fall into the outage
     if (!(await this.call("complete"))) this.failed++;
   }
 
   private async call(op: "claim" | "complete"): Promise<boolean> {
     for (let n = 1; ; n++) {
-      const gated = op === "claim" && !this.asks;
+      const gated = op === "claim" && !this.bypassBreaker;
       if (gated && this.breaker.admit() > 0) return false;
       const trip = gated ? this.breaker.begin() : this.breaker.beginAlways();
       if (trip.refused) return false;
       const { down } = this;
-      if (down && n > 1) this.more++;
-      else if (down) this.first++;
+      if (down && n > 1) this.resends++;
+      else if (down) this.firstSends++;
       if (down && n === 1 && op === "complete") this.completions++;
       if (!down) {
         trip.responded();
@@ -73,33 +73,33 @@ afterEach(() => {
 });
 
 const rows = [true, false].flatMap((hangs) =>
-  ([[8, false], [30, false], [8, true]] as const).map(([rate, asks]) => ({ hangs, rate, asks })),
+  ([[8, false], [30, false], [8, true]] as const).map(([rate, bypassBreaker]) => ({ hangs, rate, bypassBreaker })),
 );
 
-const title = "in 30 s without answers items are sent at most 1.2 times: hangs $hangs, asks $asks, $rate per second";
-it.each(rows)(title, async ({ hangs, asks, rate }) => {
-  const o = new Outage(hangs, asks);
+const title = "a 30 s outage sends at most 1.2 requests per call: hangs $hangs, bypassBreaker $bypassBreaker, $rate per second";
+it.each(rows)(title, async ({ hangs, bypassBreaker, rate }) => {
+  const model = new ClientModel(hangs, bypassBreaker);
   const work = async (ms: number): Promise<void> => {
     for (let n = 0; n < (ms / second) * rate; n++) {
       await vi.advanceTimersByTimeAsync(second / rate);
-      void o.do();
+      void model.do();
     }
   };
   await work(10 * second);
-  expect(o.failed, "failed before").toBe(0);
-  o.down = true; // completions of the last second among others
+  expect(model.failed, "failures before the outage").toBe(0);
+  model.down = true; // the last second's claims have yet to complete
   await work(30 * second);
-  o.down = false;
+  model.down = false;
   await work(2 * second);
   await vi.advanceTimersByTimeAsync(20 * second);
-  const asked = o.asked + o.completions;
-  const sent = o.first + o.more;
-  expect(o.more).toBeGreaterThan(0);
-  expect(sent).toBeLessThanOrEqual(1.2 * asked);
-  if (!asks) expect(o.first - o.completions, "claims that were sent").toBeLessThanOrEqual(asked / 3);
-  o.failed = 0;
+  const calls = model.claims + model.completions;
+  const sent = model.firstSends + model.resends;
+  expect(model.resends).toBeGreaterThan(0);
+  expect(sent).toBeLessThanOrEqual(1.2 * calls);
+  if (!bypassBreaker) expect(model.firstSends - model.completions, "claims that were sent").toBeLessThanOrEqual(calls / 3);
+  model.failed = 0;
   await work(5 * second);
   await vi.advanceTimersByTimeAsync(second);
-  expect(o.failed, "failed after").toBe(0);
-  if (!asks) expect(o.opened).toBe(1);
+  expect(model.failed, "failures after recovery").toBe(0);
+  if (!bypassBreaker) expect(model.opened).toBe(1);
 });

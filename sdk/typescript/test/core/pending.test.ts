@@ -9,20 +9,21 @@ import { PendingCompletions } from "../../src/failure-policy/pending-completions
 import { type Scope, abortFailure } from "../../src/runtime/call-scope.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { newTransport } from "../../src/transport/transport.js";
-import { Fake } from "../failopen/fake.js";
+import { FakeServer } from "../failopen/fake.js";
 
+// PendingCompletions holds completions that could not be delivered, and resends them in the background.
 const grant = { unprotected: false, consumer: "c", attemptId: "", fence: 1n, attempt: 1, takeover: "NONE", leaseUntilMs: 0, recorded: false } as const;
 
-test("pending completions are bounded in memory: bodies go first", async () => {
-  const config = configOf({ transport: new Fake().transport });
-  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
-  core.closing.abort();
-  const pending = new PendingCompletions(core, () => Promise.resolve(new Failure("complete", "UNAVAILABLE")));
+test("pending completions have a memory limit: bodies are dropped first, and then entries", async () => {
+  const config = configOf({ transport: new FakeServer().transport });
+  const runner = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
+  runner.closing.abort();
+  const pending = new PendingCompletions(runner, () => Promise.resolve(new Failure("complete", "UNAVAILABLE")));
   const large = await encodeCompletion({ body: new Uint8Array(512 << 10) }, false);
   const small = await encodeCompletion({ metadata: { k: "v".repeat(4000) } }, false);
   for (let n = 0; n < 9000; n++) await pending.retain({ ...grant, eventId: String(n) }, n <= 64 ? large : small);
-  const kept = ["0", "64", "8999"].map((id) => pending.find({ consumer: "c", id })?.prepared.stored);
-  expect(kept.map((s) => s && [s.omitted, s.body.length])).toEqual([["NONE", 512 << 10], ["TOO_LARGE", 0], undefined]);
+  const retained = ["0", "64", "8999"].map((id) => pending.find({ consumer: "c", id })?.prepared.stored);
+  expect(retained.map((s) => s && [s.omitted, s.body.length])).toEqual([["NONE", 512 << 10], ["TOO_LARGE", 0], undefined]);
 });
 
 // A server delays takeovers for one minute after a lock blocked a completion, so none may wait that long for its turn.
@@ -33,8 +34,8 @@ test.each([
 ] as const)("under $kind, ten seconds resend $least of 300 entries (releases: $releasing)", async ({ kind, releasing, least, most }) => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const config = configOf({ transport: new Fake().transport });
-  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
+  const config = configOf({ transport: new FakeServer().transport });
+  const runner = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
   const failure = new Failure("complete", kind);
   failure.retryAfterMs = 200;
   const sent: string[] = [];
@@ -42,13 +43,13 @@ test.each([
     sent.push(eventId);
     return Promise.resolve(failure);
   };
-  const pending = new PendingCompletions(core, send, releasing);
+  const pending = new PendingCompletions(runner, send, releasing);
   const prepared = await encodeCompletion({}, false);
   for (let n = 0; n < 300; n++) await pending.retain({ ...grant, eventId: String(n) }, prepared);
   await vi.advanceTimersByTimeAsync(60_000);
   sent.length = 0;
   await vi.advanceTimersByTimeAsync(10_000);
-  core.closing.abort();
+  runner.closing.abort();
   expect(new Set(sent).size).toBeGreaterThanOrEqual(least);
   expect(sent.length).toBeLessThanOrEqual(most);
 });
@@ -56,12 +57,12 @@ test.each([
 test("close reports a completion that times out in a round that delivers another", async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const config = configOf({ transport: new Fake().transport });
-  const core = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
-  core.closing.abort();
-  const pending = new PendingCompletions(core, async (scope: Scope, { eventId }) => {
-    const answered = await sleep(eventId === "fast" ? 1 : 2 * config.closeTimeoutMs, scope.signal);
-    return answered ? {} : abortFailure(scope, "complete", true);
+  const config = configOf({ transport: new FakeServer().transport });
+  const runner = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
+  runner.closing.abort();
+  const pending = new PendingCompletions(runner, async (scope: Scope, { eventId }) => {
+    const responded = await sleep(eventId === "fast" ? 1 : 2 * config.closeTimeoutMs, scope.signal);
+    return responded ? {} : abortFailure(scope, "complete", true);
   });
   const prepared = await encodeCompletion({}, false);
   for (const eventId of ["fast", "slow"]) await pending.retain({ ...grant, eventId }, prepared);

@@ -1,4 +1,7 @@
-/** The stream pool over scripted sockets, in simulated time. */
+/**
+ * Tests the pool of WebSocket streams over scripted sockets, in simulated time. A call that gets no stream falls back to
+ * HTTP.
+ */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { fromRPCError } from "../../src/transport/errors.js";
@@ -61,6 +64,7 @@ function setUp(onOpen: (socket: FakeSocket) => void = (socket) => socket.receive
         return `${code}${notApplied ? ", not applied" : ""}`;
       },
     );
+  /** Reports HTTP calls that offered a stream, which makes the pool open one. It returns the newest socket. */
   const offer = async (calls = 8) => {
     for (let n = 0; n < calls; n++) pool.offered();
     await vi.advanceTimersByTimeAsync(0);
@@ -110,6 +114,7 @@ test("a hedge does not use an open stream", async () => {
   expect([http.mock.calls.length, socket.sent.length]).toEqual([1, 0]);
 });
 
+// Columns: name, what the server does, the two calls' results, and whether the stream stays open.
 test.each<[string, (socket: FakeSocket) => void, unknown[], boolean]>([
   ["both succeed", (s) => s.receive(message(2), message(1)), [1, 2], true],
   ["the responses come apart", (s) => [2, 1].forEach((n) => s.receive(message(n))), [1, 2], true],
@@ -122,7 +127,7 @@ test.each<[string, (socket: FakeSocket) => void, unknown[], boolean]>([
   ["a frame is unknown", (s) => s.receive(frame(99)), ["unavailable", "unavailable"], false],
   ["an error is malformed", (s) => s.receive(frame(frameKind.error, 255), message(1)), [1, "unknown"], false],
   ["there is no response", () => vi.advanceTimersByTime(timeoutMs), ["deadline_exceeded", "deadline_exceeded"], false],
-])("a pair, if %s", async (_, respond, expected, reusable) => {
+])("two calls paired in one frame each get a result if %s", async (_, respond, expected, reusable) => {
   const { pool, call, offer } = setUp();
   const socket = await offer();
   const results = pool.pair(() => [call(), call()]);
@@ -149,7 +154,7 @@ test("a large first call is not paired", async () => {
   expect(await Promise.all(results)).toEqual([1, "HTTP"]);
 });
 
-test("pairs need a server that is near, apart from its own time", async () => {
+test("calls are paired only if the round trip, less the server's own time, is short", async () => {
   const { pool, call, offer } = setUp();
   const socket = await offer();
   for (const [roundTripMs, pairs] of [[30, false], [22, true]] as const) {
@@ -175,10 +180,10 @@ test.each<[string, (socket: FakeSocket) => void]>([
   ["the server has sent GoAway", (s) => s.receive(goAway)],
   ["the socket is closing", (s) => s.close()],
   ["the process was paused", () => vi.setSystemTime(Date.now() + 2000)],
-])("an idle stream is not used if %s", async (_, spoil) => {
+])("an idle stream is not used if %s", async (_, invalidate) => {
   const { call, offer } = setUp();
   const socket = await offer();
-  spoil(socket);
+  invalidate(socket);
   expect([await call(), socket.sent]).toEqual(["HTTP", []]);
 });
 
@@ -221,11 +226,12 @@ test.each([
   expect(await retry).toBe(expected);
 });
 
+// Columns: name, how each upgrade ends, the test's length, the seconds at which sockets open, and the number of warnings.
 test.each<[string, (socket: FakeSocket) => void, number, number[], number]>([
   ["refused", (s) => s.listener.onClose(new Error("502")), 7000, [0, 30, 150, 630, 2550, 6150], 1],
   ["accepted by a proxy that passes no frames", () => undefined, 100, [0, 35], 1],
   ["declined by the server", (s) => s.receive(goAway), 12, [0, 5, 10], 0],
-])("upgrades pause if they are %s", async (_, onOpen, seconds, expected, warnings) => {
+])("upgrade attempts back off if they are %s", async (_, onOpen, seconds, expected, warnings) => {
   const { sockets, warn, offer } = setUp(onOpen);
   const startMs = performance.now();
   for (let second = 0; second < seconds; second++) {

@@ -1,4 +1,7 @@
-/** What Go and TypeScript make of the same. One file: each is a process that loads the client anew. */
+/**
+ * Runs the tests that compare the Go and TypeScript SDKs. They share one entry file because each test file loads the SDK
+ * again.
+ */
 
 import "./vectors.js";
 import "./workers.js";

@@ -1,4 +1,4 @@
-/** Says of the cases of sdk/vectors what the program in sdk/vectors/run says, in its words. */
+/** Evaluates the cases of sdk/vectors, and formats the results as the Go program in sdk/vectors/run does. */
 
 import { Buffer } from "node:buffer";
 import * as digest from "../../src/digest/index.js";
@@ -6,16 +6,16 @@ import {
   allDigits, bytesOf, digestFile, documentOf, doubleOf, hexOf, keysFile, messagesFile, numbersFile, selectionOf,
 } from "../digest/cases.js";
 
-/** A document that is no case of a file. */
-export interface MoreDocument extends digest.Selection {
+/** A generated document that is not in a vector file. */
+export interface ExtraDocument extends digest.Selection {
   readonly name: string;
   readonly input_base64: string;
 }
 
 type Line = Readonly<Record<string, unknown>>;
 
-/** What TypeScript says of the files and of `more`, sorted. */
-export async function linesOf(more: readonly MoreDocument[]): Promise<string[]> {
+/** Returns the sorted result lines for the vector files and for `more`. */
+export async function linesOf(more: readonly ExtraDocument[]): Promise<string[]> {
   const lines = await Promise.all([
     ...digestFile.cases.map(ofDocument).map((l) => inList("digest.json", "cases", l)),
     ...digestFile.schemes.map(ofScheme).map((l) => inList("digest.json", "schemes", l)),
@@ -42,7 +42,7 @@ async function ofDocument(
     const sum = await scheme.json(documentOf(c));
     return { name: c.name, canonical, scheme: sum.scheme, sha256: hexOf(sum.value) };
   } catch (error) {
-    return { name: c.name, ...refused(error) };
+    return { name: c.name, ...errorLine(error) };
   }
 }
 
@@ -51,7 +51,7 @@ function ofScheme(c: digest.SchemeConfig & { readonly name: string }): Line {
     const scheme = digest.createScheme({ schema: c.schema, version: c.version, ...selectionOf(c) });
     return { name: c.name, scheme: scheme.name };
   } catch (error) {
-    return { name: c.name, ...refused(error) };
+    return { name: c.name, ...errorLine(error) };
   }
 }
 
@@ -70,7 +70,7 @@ async function ofNumber(bits: string): Promise<Line> {
   return { name: bits, error: error instanceof digest.DigestError ? error.kind : String(error) };
 }
 
-function refused(error: unknown): Line {
+function errorLine(error: unknown): Line {
   if (error instanceof digest.DigestError) {
     const { message, kind, pointer, offset = -1 } = error;
     return { message, error: kind, pointer, offset };

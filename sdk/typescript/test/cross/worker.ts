@@ -12,7 +12,7 @@ import { doJSON, type Rejection } from "../../src/json.js";
 import type { DevServer } from "../../src/testing/dev.js";
 import { programOf } from "../programs.js";
 
-/** One call; sdk/vectors/testclient says what the fields mean. */
+/** One call. sdk/vectors/testclient documents the fields. */
 export interface Command {
   readonly op: "claim" | "record" | "complete" | "release" | "do" | "do_json" | "lookup";
   readonly consumer: string;
@@ -30,11 +30,11 @@ export interface Command {
   readonly sold_out?: string;
 }
 
-/** What became of a command. */
-export type Answer = Readonly<Record<string, unknown>>;
+/** The result of a command. */
+export type CommandResult = Readonly<Record<string, unknown>>;
 
 export interface Worker extends AsyncDisposable {
-  send(command: Command): Promise<Answer>;
+  send(command: Command): Promise<CommandResult>;
 }
 
 /** Starts the worker in Go. */
@@ -44,13 +44,13 @@ export function goWorker(server: DevServer): Worker {
     stdio: ["pipe", "pipe", "inherit"],
   });
   const ended = once(child, "exit");
-  const answers = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   return {
     async send(command) {
       child.stdin.write(JSON.stringify(command) + "\n");
-      const line = await answers.next();
+      const line = await lines.next();
       if (line.done === true) throw new Error("the worker in Go ended");
-      return JSON.parse(line.value) as Answer; // a map of what is compared, field by field
+      return JSON.parse(line.value) as CommandResult; // tests compare it field by field
     },
     async [Symbol.asyncDispose]() {
       child.stdin.end();
@@ -65,12 +65,12 @@ export function tsWorker(server: DevServer): Worker {
   const client = createClient({ url: server.url, apiKey: server.apiKey });
   const grants = new Map<string, Grant>();
   return {
-    send: async (command) => obey(client, grants, command).catch(ofError),
+    send: async (command) => execute(client, grants, command).catch(ofError),
     [Symbol.asyncDispose]: () => client.close(),
   };
 }
 
-// In the second version, /sent_at does not count.
+// Version 2 excludes /sent_at from the digest.
 const schemes = new Map([
   [1, digest.createScheme({ schema: "order", version: 1 })],
   [2, digest.createScheme({ schema: "order", version: 2, exclude: ["/sent_at"] })],
@@ -95,7 +95,7 @@ function completionOf(c: Command): Completion {
   };
 }
 
-async function obey(client: Client, grants: Map<string, Grant>, c: Command): Promise<Answer> {
+async function execute(client: Client, grants: Map<string, Grant>, c: Command): Promise<CommandResult> {
   const event = await eventOf(c);
   const grant = (): Grant => {
     const held = grants.get(c.grant ?? "");
@@ -125,7 +125,7 @@ async function obey(client: Client, grants: Map<string, Grant>, c: Command): Pro
   }
 }
 
-async function runDo(client: Client, event: WarifuEvent, c: Command): Promise<Answer> {
+async function runDo(client: Client, event: WarifuEvent, c: Command): Promise<CommandResult> {
   let ran = false;
   const result = await client.do(event, () => {
     ran = true;
@@ -135,7 +135,7 @@ async function runDo(client: Client, event: WarifuEvent, c: Command): Promise<An
   return { ran, ...ofResult(result) };
 }
 
-function ofResult(result: Result): Answer {
+function ofResult(result: Result): CommandResult {
   if (!("stored" in result)) return { decision: result.decision };
   return { accepted: result.accepted, stored: ofStored(result.stored) };
 }
@@ -156,7 +156,7 @@ const soldOut: Rejection<SoldOutError> = {
   },
 };
 
-async function runJSON(client: Client, event: WarifuEvent, c: Command): Promise<Answer> {
+async function runJSON(client: Client, event: WarifuEvent, c: Command): Promise<CommandResult> {
   let ran = false;
   const done = await doJSON(
     client,
@@ -180,7 +180,7 @@ async function runJSON(client: Client, event: WarifuEvent, c: Command): Promise<
   }
 }
 
-function ofClaim(c: Claim): Answer {
+function ofClaim(c: Claim): CommandResult {
   const a = { decision: c.decision, accepted: c.accepted, local: c.local };
   switch (c.decision) {
     case "GRANTED": {
@@ -197,14 +197,14 @@ function ofClaim(c: Claim): Answer {
   }
 }
 
-function ofStored(s: Stored): Answer {
+function ofStored(s: Stored): CommandResult {
   return {
     outcome: s.outcome, body: Buffer.from(s.body).toString("base64"), content_type: s.contentType, metadata: s.metadata,
     omitted: s.omitted, completed_at_ms: ofTime(s.completedAt),
   };
 }
 
-function ofRecord(r: EventRecord): Answer {
+function ofRecord(r: EventRecord): CommandResult {
   return {
     state: r.state, attempt_id: r.attemptId, attempt: r.attempt, fence: String(r.fence), takeover: r.takeover,
     schemes: r.digestSchemes, hold: r.hold, claimed_at_ms: ofTime(r.claimedAt), granted_at_ms: ofTime(r.grantedAt),
@@ -217,7 +217,7 @@ function ofTime(time: Date | undefined): number | null {
   return time === undefined ? null : time.getTime();
 }
 
-function ofError(e: unknown): Answer {
+function ofError(e: unknown): CommandResult {
   if (!(e instanceof WarifuError)) return { error: e instanceof Error ? e.message : String(e) };
   return {
     error: e.kind, message: e.message.replace(/; request \S+$/, ""), code: e.code, reason: e.reason,

@@ -19,23 +19,25 @@ afterAll(async () => {
   await server.stop();
 });
 
-const body = Buffer.from([0, 0xff, 0xc3, 0x28, 10, 13]).toString("base64"); // no text
+const body = Buffer.from([0, 0xff, 0xc3, 0x28, 10, 13]).toString("base64"); // not valid UTF-8
 const result = { body, content_type: "application/x-é; v=1", metadata: { "k-1": "é😀", "k-2": "" } } as const;
 
-// Each says it in its own way; the digest is the same.
-const spelt = [`{"snacks": 7, "who": "\\u00e9\\ud83d\\ude00", "sent_at": 1}`, `{"sent_at":1.0,"who":"é😀","snacks":7e0}`] as const;
-const other = `{"snacks":8,"who":"é😀","sent_at":1}`;
+// Two encodings of the same JSON value, which have the same digest.
+const equivalentJson = [
+  `{"snacks": 7, "who": "\\u00e9\\ud83d\\ude00", "sent_at": 1}`, `{"sent_at":1.0,"who":"é😀","snacks":7e0}`,
+] as const;
+const differentJson = `{"snacks":8,"who":"é😀","sent_at":1}`;
 
 let events = 0;
 
-/** The fields of a new event, whose ID is made of parts that only their lengths keep apart. */
+/** Returns a new event. Its key parts would be ambiguous without length prefixes. */
 function newEvent(): Pick<Command, "consumer" | "parts" | "versions" | "content"> {
-  return { consumer: "inventory", parts: ["é:1", String(events++), ""], versions: [1], content: spelt[0] };
+  return { consumer: "inventory", parts: ["é:1", String(events++), ""], versions: [1], content: equivalentJson[0] };
 }
 
-function fenceOf(answer: Readonly<Record<string, unknown>>): bigint {
-  expect(answer["decision"]).toBe("GRANTED");
-  return BigInt(String(answer["fence"]));
+function fenceOf(response: Readonly<Record<string, unknown>>): bigint {
+  expect(response["decision"]).toBe("GRANTED");
+  return BigInt(String(response["fence"]));
 }
 
 describe.each([
@@ -49,31 +51,33 @@ describe.each([
       decision: "IN_PROGRESS", accepted: false, local: false, retry_after: true,
     });
     expect(await first().send({ ...event, op: "complete", grant: "g", ...result })).toEqual({});
-    const replayed = await second().send({ ...event, op: "claim", content: spelt[1] });
+    const replayed = await second().send({ ...event, op: "claim", content: equivalentJson[1] });
     expect(replayed).toMatchObject({
       decision: "DUPLICATE", accepted: true, own_attempt: false, stored: { outcome: "SUCCEEDED", omitted: "NONE", ...result },
     });
-    expect(await first().send({ ...event, op: "claim", content: spelt[1] })).toEqual(replayed);
+    expect(await first().send({ ...event, op: "claim", content: equivalentJson[1] })).toEqual(replayed);
   });
 
   test("other content is a mismatch", async () => {
     const event = newEvent();
     await first().send({ ...event, op: "do", ...result });
     for (const worker of [first(), second()]) {
-      expect(await worker.send({ ...event, op: "claim", content: other })).toMatchObject({ decision: "MISMATCH", accepted: false });
-      expect(await worker.send({ ...event, op: "do", content: other })).toEqual({ ran: false, decision: "MISMATCH" });
+      expect(await worker.send({ ...event, op: "claim", content: differentJson })).toMatchObject({
+        decision: "MISMATCH", accepted: false,
+      });
+      expect(await worker.send({ ...event, op: "do", content: differentJson })).toEqual({ ran: false, decision: "MISMATCH" });
     }
   });
 
-  test("a scheme changes without a gap", async () => {
+  test("a digest scheme can be migrated by sending both versions", async () => {
     const event = newEvent();
     await first().send({ ...event, op: "do", versions: [1, 2], ...result });
-    const later = { ...event, op: "claim", content: spelt[1].replace("1.0", "2") } as const;
+    const later = { ...event, op: "claim", content: equivalentJson[1].replace("1.0", "2") } as const;
     expect(await second().send({ ...later, versions: [2] })).toMatchObject({ decision: "DUPLICATE" });
     expect(await second().send({ ...later, versions: [1] })).toMatchObject({ decision: "MISMATCH" });
   });
 
-  test("what cannot have a digest is refused in the same words", async () => {
+  test("content that cannot be digested fails with the same error", async () => {
     const command = { ...newEvent(), op: "claim", content: `{"é":[9007199254740993.0]}` } as const;
     const refused = await first().send(command);
     expect(refused).toEqual({ error: `scheme jcs-sha256/order.v1: digest: integer magnitude exceeds 2^53-1 at "/é/0"` });
@@ -90,7 +94,7 @@ describe.each([
     expect(await first().send({ ...event, op: "do" })).toEqual(replayed);
   });
 
-  test("values and named rejections are JSON to both", async () => {
+  test("JSON values and named rejections are replayed by the other SDK", async () => {
     const event = newEvent();
     const value = { left: 7, of: "é😀", large: 9007199254740991, list: [null, 1.5] };
     expect(await first().send({ ...event, op: "do_json", value })).toEqual({ ran: true, accepted: true, value });
@@ -110,7 +114,7 @@ describe.each([
     expect(await first().send({ ...event, op: "claim" })).toEqual(replayed);
   });
 
-  test("fences grow over both, and a stale attempt is refused in the same words", async () => {
+  test("fences increase across both SDKs, and a stale attempt gets the same error", async () => {
     const event = newEvent();
     let last = 0n;
     for (let attempt = 1; attempt <= 6; attempt++) {
@@ -127,7 +131,7 @@ describe.each([
     expect(await second().send({ ...event, op: "complete", grant: "4", ...result })).toEqual(refused);
   });
 
-  test("what is looked up is the same record", async () => {
+  test("a lookup returns the same record", async () => {
     const event = { ...newEvent(), versions: [1, 2], time_ms: Date.now() - 1234 };
     await first().send({ ...event, op: "claim", grant: "held" });
     const held = await second().send({ ...event, op: "lookup" });
@@ -141,7 +145,7 @@ describe.each([
   });
 });
 
-test("the refusals of a request are the same words", async () => {
+test("invalid requests get the same errors in Go and TypeScript", async () => {
   const commands: readonly Command[] = [
     { op: "claim", consumer: "no consumer", parts: ["a"] },
     { op: "claim", consumer: "inventory", parts: ["x".repeat(600)] },

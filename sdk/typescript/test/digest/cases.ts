@@ -1,4 +1,4 @@
-/** The shapes of the cases that are about digests, and what of a case is run. */
+/** Loads the shared digest vectors, and decodes the fields of a case. */
 
 import { Buffer } from "node:buffer";
 import type { Selection } from "../../src/digest/index.js";
@@ -30,7 +30,7 @@ export const messagesFile = loadVectors("messages.json", {
 export function documentOf(c: { readonly input?: string; readonly input_base64?: string }): Uint8Array | string {
   if (c.input_base64 !== undefined) return bytesOf(c.input_base64);
   if (c.input !== undefined) return c.input;
-  throw new Error("a case wants a document");
+  throw new Error("the case has neither input nor input_base64");
 }
 
 export function bytesOf(base64: string): Uint8Array {
@@ -46,12 +46,12 @@ export function hexOf(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
 
-/** The double whose bits these are. */
+/** Decodes a double from its IEEE 754 bits in hexadecimal. */
 export function doubleOf(bits: string): number {
   return new DataView(Uint8Array.from(Buffer.from(bits, "hex")).buffer).getFloat64(0);
 }
 
-/** All digits of a finite double, with an exponent: the longest text that stands for it. */
+/** Returns the exact decimal expansion of a finite double, with an exponent. */
 export function allDigits(f: number): string {
   const view = new DataView(new ArrayBuffer(8));
   view.setFloat64(0, Math.abs(f));

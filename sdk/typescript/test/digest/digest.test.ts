@@ -1,4 +1,4 @@
-/** Digests. One file: each is a process that loads everything anew. */
+/** Runs the digest tests. They share one entry file because each test file loads the SDK again. */
 
 import "./vectors.js";
 import "./value.js";

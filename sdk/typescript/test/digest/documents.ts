@@ -1,4 +1,4 @@
-/** Documents at random: well-formed ones, written in odd ways, and ones that are not. */
+/** Generators of random JSON documents, both valid ones with unusual formatting and malformed ones. */
 
 import { Buffer } from "node:buffer";
 import fc from "../fast-check.js";
@@ -6,7 +6,7 @@ import fc from "../fast-check.js";
 const names = ["a", "b", "ab", "a/b", "~", "", "é", "\u{1f600}", "\ufb33", "__proto__", "\u0000", '"', "0"];
 const name = fc.constantFrom(...names);
 
-/** A pointer through the names of these documents. */
+/** A JSON pointer built from the member names that these documents use. */
 export const pointer = fc
   .array(name, { minLength: 1, maxLength: 3 })
   .map((steps) => steps.map((s) => "/" + s.replaceAll("~", "~0").replaceAll("/", "~1")).join(""));
@@ -30,8 +30,8 @@ const number = fc.oneof(
   fc.constantFrom("-0", "-0.0e5", "01", "1.", "-", "0.1e+", "1e400", "1e-400", "4.9e-324", "2e-324", "1E2"),
 );
 
-/** A name as it may be spelt in a document. */
-const spelt = name.chain((n) => fc.constantFrom(JSON.stringify(n), `"${escaped(n)}"`));
+/** A member name as a JSON string, either plain or fully escaped. */
+const encodedName = name.chain((n) => fc.constantFrom(JSON.stringify(n), `"${escaped(n)}"`));
 
 function escaped(n: string): string {
   let out = "";
@@ -39,7 +39,7 @@ function escaped(n: string): string {
   return out;
 }
 
-const { value: wild } = fc.letrec<{ value: string; array: string; object: string }>((tie) => ({
+const { value: jsonText } = fc.letrec<{ value: string; array: string; object: string }>((tie) => ({
   value: fc
     .tuple(
       space,
@@ -49,21 +49,21 @@ const { value: wild } = fc.letrec<{ value: string; array: string; object: string
     .map((parts) => parts.join("")),
   array: fc.array(tie("value"), { maxLength: 4 }).map((values) => `[${values.join(",")}]`),
   object: fc
-    .array(fc.tuple(spelt, space, tie("value")), { maxLength: 5 })
+    .array(fc.tuple(encodedName, space, tie("value")), { maxLength: 5 })
     .map((members) => `{${members.map(([n, s, v]) => `${n}${s}:${v}`).join(",")}}`),
 }));
 
-/** Bytes that were a document, before some of them were changed. */
-const broken = fc
-  .tuple(wild, fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat(1)), { minLength: 1, maxLength: 3 }))
+/** A document with 1-3 bytes inserted or replaced. */
+const corrupted = fc
+  .tuple(jsonText, fc.array(fc.tuple(fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat(1)), { minLength: 1, maxLength: 3 }))
   .map(([text, changes]) => {
     const bytes = [...Buffer.from(text)];
     for (const [at, byte, removed] of changes) bytes.splice(at % (bytes.length + 1), removed, byte);
     return Buffer.from(bytes);
   });
 
-/** The bytes of something like a document. */
+/** The bytes of a document that may or may not be valid JSON. */
 export const document = fc.oneof(
-  { weight: 3, arbitrary: wild.map((text) => Buffer.from(text)) },
-  { weight: 1, arbitrary: broken },
+  { weight: 3, arbitrary: jsonText.map((text) => Buffer.from(text)) },
+  { weight: 1, arbitrary: corrupted },
 );

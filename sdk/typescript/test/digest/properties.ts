@@ -5,35 +5,35 @@ import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 import { document } from "./documents.js";
 
-/** Members backwards, at every level. */
-function backwards(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(backwards);
+/** Reverses the order of object members at every level. */
+function reverseMembers(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(reverseMembers);
   if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(Object.entries(value).reverse().map(([name, member]) => [name, backwards(member)]));
+  return Object.fromEntries(Object.entries(value).reverse().map(([name, member]) => [name, reverseMembers(member)]));
 }
 
-/** Whether a value has an integer that no digest is made of. */
-function hasLarge(value: unknown): boolean {
+/** Reports whether a value contains an unsafe integer, which the digest rejects. */
+function hasUnsafeInteger(value: unknown): boolean {
   if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21;
-  return typeof value === "object" && value !== null && Object.values(value).some(hasLarge);
+  return typeof value === "object" && value !== null && Object.values(value).some(hasUnsafeInteger);
 }
 
-test("a document round trips, and the order of members makes no difference", () => {
+test("the canonical form preserves the value, is idempotent and ignores member order", () => {
   fc.assert(
-    fc.property(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasLarge(v)), (value) => {
+    fc.property(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasUnsafeInteger(v)), (value) => {
       const text = digest.canonical(JSON.stringify(value));
       // -0 is 0, in JSON.stringify too.
       expect(JSON.parse(text)).toEqual(JSON.parse(JSON.stringify(value)));
       expect(digest.canonical(text)).toBe(text);
-      expect(digest.canonical(JSON.stringify(backwards(value), null, 2))).toBe(text);
+      expect(digest.canonical(JSON.stringify(reverseMembers(value), null, 2))).toBe(text);
     }),
     { numRuns: soak(80, 3000) },
   );
 });
 
-test("whatever bytes come, they are refused, or mean to JSON.parse what their form means", () => {
+test("random bytes either throw DigestError or canonicalize to the value that JSON.parse reads", () => {
   const numRuns = soak(250, 10_000);
-  let taken = 0;
+  let accepted = 0;
   fc.assert(
     fc.property(document, (bytes) => {
       let text: string;
@@ -43,18 +43,18 @@ test("whatever bytes come, they are refused, or mean to JSON.parse what their fo
         expect(error).toBeInstanceOf(digest.DigestError);
         return;
       }
-      taken++;
-      const meant: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
-      expect(JSON.stringify(JSON.parse(text))).toBe(JSON.stringify(JSON.parse(digest.canonical(JSON.stringify(meant)))));
+      accepted++;
+      const parsed: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
+      expect(JSON.stringify(JSON.parse(text))).toBe(JSON.stringify(JSON.parse(digest.canonical(JSON.stringify(parsed)))));
     }),
     { numRuns },
   );
-  expect(taken).toBeGreaterThan(numRuns / 10);
+  expect(accepted).toBeGreaterThan(numRuns / 10);
 });
 
-test("a value has the digest of its document", async () => {
+test("a value has the same digest as its JSON text", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasLarge(v)), async (value) => {
+    fc.asyncProperty(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasUnsafeInteger(v)), async (value) => {
       expect(await digest.value("t", 1, value)).toEqual(await digest.json("t", 1, JSON.stringify(value)));
     }),
     { numRuns: soak(40, 1000) },
@@ -64,7 +64,7 @@ test("a value has the digest of its document", async () => {
 test.each([
   { name: "arrays", open: "[", close: "]" },
   { name: "objects", open: `{"a":`, close: "}" },
-])("$name nest 128 deep; a hundred thousand are refused before the stack ends", ({ open, close }) => {
+])("$name may nest 128 deep, and deeper nesting is rejected without a stack overflow", ({ open, close }) => {
   const nested = (n: number): string => `${open.repeat(n - 1)}[]${close.repeat(n - 1)}`;
   expect(digest.canonical(nested(digest.depthMax))).toBe(nested(digest.depthMax));
   for (const n of [digest.depthMax + 1, 100_000]) {
@@ -74,9 +74,9 @@ test.each([
 
 function cpuMs(text: string, times: number): number {
   const bytes = new TextEncoder().encode(text);
-  const begin = process.cpuUsage(); // not the clock: other tests run beside these
+  const start = process.cpuUsage(); // CPU time, because other tests run at the same time
   for (let i = 0; i < times; i++) digest.canonical(bytes);
-  const { user, system } = process.cpuUsage(begin);
+  const { user, system } = process.cpuUsage(start);
   return (user + system) / 1000;
 }
 

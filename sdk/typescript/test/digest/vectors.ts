@@ -6,15 +6,15 @@ import {
 
 const schema = { schema: "test", version: 1 } as const;
 
-/** What `run` throws, which has to be a refusal. */
-function refusal(run: () => unknown): digest.DigestError {
+/** Returns the DigestError that `run` throws, and fails if it throws none. */
+function digestErrorOf(run: () => unknown): digest.DigestError {
   try {
     run();
   } catch (error) {
     if (error instanceof digest.DigestError) return error;
     throw error;
   }
-  throw new Error("it is taken");
+  throw new Error("expected a DigestError, but the input was accepted");
 }
 
 describe("digest.json", () => {
@@ -23,10 +23,10 @@ describe("digest.json", () => {
   test.each(digestFile.cases)("$name", async (c) => {
     const scheme = digest.createScheme({ ...schema, ...selectionOf(c) });
     const document = documentOf(c);
-    expect(c.error === undefined, "a case wants either a text or an error").toBe(c.canonical !== undefined);
+    expect(c.error === undefined, "a case must have exactly one of canonical and error").toBe(c.canonical !== undefined);
     if (c.error !== undefined) {
       kinds.add(c.error);
-      const e = refusal(() => scheme.canonical(document));
+      const e = digestErrorOf(() => scheme.canonical(document));
       expect([e.kind, e.pointer]).toEqual([c.error, c.pointer ?? ""]);
       await expect(scheme.json(document)).rejects.toThrow(e.message);
       return;
@@ -38,17 +38,17 @@ describe("digest.json", () => {
     expect([d.scheme, hexOf(d.value)]).toEqual(["jcs-sha256/test.v1", c.sha256]);
   });
 
-  test("a text and its bytes are one document", () => {
+  test("UTF-8 bytes give the same result as the string", () => {
     for (const c of digestFile.cases) {
       if (c.input === undefined) continue;
       const bytes = new TextEncoder().encode(c.input);
       const scheme = digest.createScheme({ ...schema, ...selectionOf(c) });
       if (c.error === undefined) expect(scheme.canonical(bytes), c.name).toBe(c.canonical);
-      else expect(refusal(() => scheme.canonical(bytes)).kind, c.name).toBe(c.error);
+      else expect(digestErrorOf(() => scheme.canonical(bytes)).kind, c.name).toBe(c.error);
     }
   });
 
-  test("every kind has a case", () => {
+  test("the vectors cover every error kind", () => {
     expect([...kinds].sort()).toEqual([
       "DEPTH", "DUPLICATE_KEY", "INTEGER", "INTO_ARRAY", "MISSING", "RANGE", "SURROGATE", "SYNTAX", "UTF8",
     ]);
@@ -66,7 +66,7 @@ describe("digest.json", () => {
   });
 });
 
-// Doubles whose canonical form is an integer beyond 2^53-1 have a form, and no digest.
+// A double whose canonical form is an integer beyond 2^53-1 has an expected text, but canonical rejects it.
 test.each(numbersFile.cases)("numbers.json: $ieee754", (c) => {
   const f = doubleOf(c.ieee754);
   if (c.error === "NOT_FINITE") {
@@ -77,19 +77,19 @@ test.each(numbersFile.cases)("numbers.json: $ieee754", (c) => {
   expect(String(f)).toBe(c.text);
   for (const written of [f.toExponential(), allDigits(f)]) {
     if (c.error === undefined) expect(digest.canonical(written)).toBe(c.text);
-    else expect(refusal(() => digest.canonical(written)).kind).toBe(c.error);
+    else expect(digestErrorOf(() => digest.canonical(written)).kind).toBe(c.error);
   }
 });
 
-test("keys.json", () => {
+test("keys.json: each list of parts gives the expected, distinct key", () => {
   for (const c of keysFile.cases) expect(digest.key(...c.parts)).toBe(c.key);
   expect(new Set(keysFile.cases.map((c) => c.key)).size).toBe(keysFile.cases.length);
 });
 
-describe("messages.json", () => {
+describe("messages.json: errors have the same text in every SDK", () => {
   test.each(messagesFile.documents)("$name", (c) => {
     const scheme = digest.createScheme({ ...schema, ...selectionOf(c) });
-    expect(refusal(() => scheme.canonical(documentOf(c))).message).toBe(c.message);
+    expect(digestErrorOf(() => scheme.canonical(documentOf(c))).message).toBe(c.message);
   });
 
   test.each(messagesFile.schemes)("scheme: $name", (c) => {

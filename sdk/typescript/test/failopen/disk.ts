@@ -1,4 +1,4 @@
-/** A file system in memory that crashes: what is not synced is lost, or not. */
+/** An in-memory file system that tracks what is synced, so that tests can simulate crashes. */
 
 import type { Disk, DiskFile } from "../../src/node/journal-disk.js";
 
@@ -10,7 +10,7 @@ class Inode {
 export class MemoryDisk implements Disk {
   private names = new Map<string, Inode>();
   private durable = new Map<string, Inode>(); // names that were synced
-  /** Is told of every call before it is made; what it throws is the call's error. */
+  /** Runs before every call. If it throws, the call fails with that error. */
   before: (op: string) => void = () => undefined;
   /** How many files are open. */
   open = 0;
@@ -72,8 +72,8 @@ export class MemoryDisk implements Disk {
     });
   }
 
-  /** The files of one path, before and after what is not synced, as a crash may leave them. */
-  crashes(path: string): { before: Buffer | undefined; after: Buffer | undefined } {
+  /** Returns a file's synced contents (`before`) and its current contents (`after`). A crash can leave either. */
+  crashImages(path: string): { before: Buffer | undefined; after: Buffer | undefined } {
     return { before: this.durable.get(path)?.synced, after: this.names.get(path)?.data };
   }
 
@@ -95,7 +95,7 @@ export class MemoryDisk implements Disk {
   }
 }
 
-/** An error of the operating system. */
+/** Returns an error with a system error code. */
 export function osError(code: string): Error {
   return Object.assign(new Error(code), { code });
 }

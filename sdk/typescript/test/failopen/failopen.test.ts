@@ -1,4 +1,4 @@
-/** What becomes of claims that nobody answers, and of the runs that come of it. */
+/** Tests failing open: when the server is unavailable, the client runs the handler unprotected and journals the run. */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -11,12 +11,12 @@ import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { memoryJournal } from "../../src/journal/journal.js";
 import type { ClientOptions } from "../../src/api/options.js";
 import { reject, retryable } from "../../src/do/handler-error.js";
-import type { Fake } from "./fake.js";
+import type { FakeServer } from "./fake.js";
 import {
-  digested, event, failingOpen, fakeTime, leaseMs, pass, rpcError, settleAll, setup, windowMs,
+  eventWithDigest, event, setupFailOpen, useFakeTime, leaseMs, advanceTime, rpcError, recoverAndReconcile, setup, windowMs,
 } from "./fake.js";
 
-beforeEach(fakeTime);
+beforeEach(useFakeTime);
 afterEach(() => vi.useRealTimers());
 
 const attemptId = "7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11";
@@ -24,8 +24,8 @@ const mustNotRun: Handler = () => {
   throw new Error("the handler ran");
 };
 
-/** The grant of a claim that has to be open. */
-async function openClaim(client: Client, e: WarifuEvent, options = {}): Promise<UnprotectedGrant> {
+/** Claims the event, asserts that the client fails open, and returns the grant. */
+async function claimUnprotected(client: Client, e: WarifuEvent, options = {}): Promise<UnprotectedGrant> {
   const claim = await client.claim(e, options);
   if (claim.decision !== "UNPROTECTED" || claim.grant === undefined) throw new Error(JSON.stringify(claim.decision));
   expect(claim).toMatchObject({ accepted: false, local: false });
@@ -38,8 +38,8 @@ async function failureOf(work: Promise<unknown>): Promise<WarifuError> {
   return e;
 }
 
-test.each(["MISMATCH", "IN_DOUBT", "TOO_OLD", "IN_PROGRESS"] as const)("the answer %s is not opened", async (decision) => {
-  const { client, fake } = await failingOpen();
+test.each(["MISMATCH", "IN_DOUBT", "TOO_OLD", "IN_PROGRESS"] as const)("the decision %s does not fail open", async (decision) => {
+  const { client, fake } = await setupFailOpen();
   fake.editClaim = (r) => {
     r.decision = pb.Decision[decision];
     delete r.grant;
@@ -48,20 +48,22 @@ test.each(["MISMATCH", "IN_DOUBT", "TOO_OLD", "IN_PROGRESS"] as const)("the answ
 });
 
 test.each([
-  ["timed out", { timeoutMs: 1000 }, "UNAVAILABLE"],
-  ["left", { signal: true }, "CANCELED"],
-] as const)("a caller who %s is nobody else's fault", async (_, options, kind) => {
-  const { client, fake } = await failingOpen();
-  fake.before = (__, signal) => new Promise((_resolve, no) => { signal.addEventListener("abort", () => { no(new Error("over")); }); });
+  ["times out", { timeoutMs: 1000 }, "UNAVAILABLE"],
+  ["aborts", { signal: true }, "CANCELED"],
+] as const)("a caller that %s does not fail open", async (_, options, kind) => {
+  const { client, fake } = await setupFailOpen();
+  fake.before = (__, signal) => new Promise(
+    (_resolve, fail) => { signal.addEventListener("abort", () => { fail(new Error("over")); }); },
+  );
   const caller = new AbortController();
   const work = failureOf(client.do(event("e"), mustNotRun, "signal" in options ? { signal: caller.signal } : options));
-  await pass(1000);
+  await advanceTime(1000);
   caller.abort();
   expect((await work).kind).toBe(kind);
   expect(client.unprotected()).toMatchObject({ open: 0, waiting: 0 });
 });
 
-describe("what a handler comes to decides what is journaled and reconciled", () => {
+describe("the handler's outcome decides what is journaled and reconciled", () => {
   const body: Completion = { body: "42", contentType: "text/plain", metadata: { k: "v" } };
   const oops = new Error("oops");
   test.each<[string, Handler, pb.Evidence | undefined, pb.Outcome | undefined, unknown]>([
@@ -70,11 +72,11 @@ describe("what a handler comes to decides what is journaled and reconciled", () 
     ["retryable", () => { throw retryable(oops); }, undefined, undefined, expect.anything()],
     ["failed", () => { throw oops; }, pb.Evidence.MAY_HAVE_RUN, undefined, oops],
   ])("%s", async (_, handler, evidence, outcome, error) => {
-    const { client, fake } = await failingOpen();
+    const { client, fake } = await setupFailOpen();
     fake.down();
     let grant: Grant | undefined;
-    const began = Date.now();
-    const work = client.do(digested("e", "three"), (g, signal) => {
+    const start = Date.now();
+    const work = client.do(eventWithDigest("e", "three"), (g, signal) => {
       grant = g;
       return handler(g, signal);
     });
@@ -83,30 +85,30 @@ describe("what a handler comes to decides what is journaled and reconciled", () 
     } else if (error instanceof Error) await expect(work).rejects.toBe(error);
     else await expect(work).rejects.toMatchObject(error as object);
     expect(Object.keys(grant ?? {}).sort()).toEqual(["attemptId", "consumer", "eventId", "unprotected"]);
-    await settleAll(client, fake);
-    const [run, ...others] = fake.runs;
+    await recoverAndReconcile(client, fake);
+    const [run, ...others] = fake.reconciledRuns;
     expect(others).toEqual([]);
     expect(run?.evidence).toBe(evidence);
     if (run === undefined) return;
     expect(run).toMatchObject({ consumer: "billing", eventId: "e", attemptId: grant?.attemptId });
     expect(run.digests).toHaveLength(1);
-    expect(Number(run.ranAt?.seconds) * 1000 + Number(run.ranAt?.nanos) / 1e6).toBe(began);
+    expect(Number(run.ranAt?.seconds) * 1000 + Number(run.ranAt?.nanos) / 1e6).toBe(start);
     expect(run.completion?.outcome).toBe(outcome);
     if (outcome !== undefined) expect(run.completion).toMatchObject({ contentType: "text/plain", metadata: { k: "v" }, result: new TextEncoder().encode("42") });
   });
 });
 
-describe("the parts of do, by themselves", () => {
+describe("an unprotected grant from claim is reconciled according to how it ends", () => {
   test.each<[string, (client: Client, grant: UnprotectedGrant) => Promise<void>, pb.Evidence | undefined]>([
     ["completed", (c, g) => c.complete(g), pb.Evidence.RAN],
-    // eslint-disable-next-line @typescript-eslint/no-unsafe-argument -- as who keeps grants elsewhere has them back
-    ["completed from what is stored of it", (c, g) => c.complete(JSON.parse(JSON.stringify(g))), pb.Evidence.RAN],
+    // eslint-disable-next-line @typescript-eslint/no-unsafe-argument -- simulates a grant that was stored as JSON
+    ["completed from a JSON copy of the grant", (c, g) => c.complete(JSON.parse(JSON.stringify(g))), pb.Evidence.RAN],
     ["released", (c, g) => c.release(g), undefined],
     ["never ended", () => Promise.resolve(), pb.Evidence.MAY_HAVE_RUN],
   ])("%s", async (name, end, evidence) => {
-    const { client, fake } = await failingOpen();
+    const { client, fake } = await setupFailOpen();
     fake.down();
-    const grant = await openClaim(client, event("e"));
+    const grant = await claimUnprotected(client, event("e"));
     expect(client.unprotected().open).toBe(1);
     await end(client, grant);
     if (name !== "never ended") {
@@ -114,11 +116,11 @@ describe("the parts of do, by themselves", () => {
     }
     fake.up();
     await client.close();
-    expect(fake.runs.map((r) => r.evidence)).toEqual(evidence === undefined ? [] : [evidence]);
+    expect(fake.reconciledRuns.map((r) => r.evidence)).toEqual(evidence === undefined ? [] : [evidence]);
   });
 });
 
-test("a body above the consumer's limit is left out, and nobody is given it", async () => {
+test("a body above the consumer's limit is omitted from local replays and from reconciliation", async () => {
   const { client, fake } = setup({ failurePolicy: "FAIL_OPEN" });
   fake.policy = () => pb.OnUnavailable.FAIL_OPEN;
   fake.resultBytesMax = 10;
@@ -129,45 +131,48 @@ test("a body above the consumer's limit is left out, and nobody is given it", as
     const left = id === "fits" ? { omitted: "NONE", body: new TextEncoder().encode(body) } : { omitted: "TOO_LARGE", body: new Uint8Array() };
     expect(await client.claim(event(id))).toMatchObject({ decision: "DUPLICATE", local: true, stored: left });
   }
-  await settleAll(client, fake);
-  const [fits, large] = fake.runs.map((r) => r.completion);
+  await recoverAndReconcile(client, fake);
+  const [fits, large] = fake.reconciledRuns.map((r) => r.completion);
   expect(fits).toMatchObject({ resultOmitted: pb.ResultOmitted.UNSPECIFIED, resultSha256: new Uint8Array() });
   expect(large).toMatchObject({ resultOmitted: pb.ResultOmitted.TOO_LARGE, result: new Uint8Array() });
   expect(large?.resultSha256).toHaveLength(32);
 });
 
-test("a record that nobody answers may have run, before it or after", async () => {
-  const { client, fake } = await failingOpen();
+test("a one-shot record during an outage is reconciled as MAY_HAVE_RUN", async () => {
+  const { client, fake } = await setupFailOpen();
   fake.down();
   const claim = await client.record(event("e"), { body: "x" });
   expect(claim).toMatchObject({ decision: "UNPROTECTED", accepted: false, grant: undefined });
-  await settleAll(client, fake);
-  expect(fake.runs.map((r) => [r.evidence, r.completion])).toEqual([[pb.Evidence.MAY_HAVE_RUN, undefined]]);
+  await recoverAndReconcile(client, fake);
+  expect(fake.reconciledRuns.map((r) => [r.evidence, r.completion])).toEqual([[pb.Evidence.MAY_HAVE_RUN, undefined]]);
 });
 
-describe("the memory of completed events", () => {
+describe("during an outage, the cache of completed events decides claims", () => {
   const done: Completion = { body: "42", contentType: "text/plain", metadata: { k: "v" } };
   const large: Completion = { body: new Uint8Array((64 << 10) + 1) };
-  const e = digested("e", "three");
-  const doing = (c: Completion) => async (client: Client): Promise<void> => {
+  const sampleEvent = eventWithDigest("e", "three");
+  const completeWith = (c: Completion) => async (client: Client): Promise<void> => {
     const own = { ...c, ...(c.body instanceof Uint8Array && { body: c.body.slice() }), metadata: { ...c.metadata } };
-    await client.do(e, () => own);
-    if (own.body instanceof Uint8Array) own.body.fill(1); // the caller's memory is its own again
+    await client.do(sampleEvent, () => own);
+    if (own.body instanceof Uint8Array) own.body.fill(1); // the cache must hold a copy
     own.metadata = { k: "changed" };
   };
-  const byAnother = async (client: Client, fake: Fake): Promise<void> => {
-    const digest = String(e.digests[0]?.value);
-    await client.record(digested("e", "three"), done);
-    fake.keep("e", { digest, done: fake.records.get("e")?.done });
-    expect(await client.claim(e)).toMatchObject({ decision: "DUPLICATE", local: false });
+  const completeElsewhere = async (client: Client, fake: FakeServer): Promise<void> => {
+    const digest = String(sampleEvent.digests[0]?.value);
+    await client.record(eventWithDigest("e", "three"), done);
+    fake.putRecord("e", { digest, done: fake.records.get("e")?.done });
+    expect(await client.claim(sampleEvent)).toMatchObject({ decision: "DUPLICATE", local: false });
   };
-  const releasing = async (client: Client): Promise<void> => {
-    const claim = await client.claim(e);
+  const claimAndRelease = async (client: Client): Promise<void> => {
+    const claim = await client.claim(sampleEvent);
     if (claim.decision === "GRANTED") await client.release(claim.grant);
   };
   type Case = {
-    readonly before?: (client: Client, fake: Fake) => Promise<unknown>;
+    /** Runs while the server is up. */
+    readonly before?: (client: Client, fake: FakeServer) => Promise<unknown>;
+    /** Runs while the server is down. */
     readonly down?: (client: Client) => Promise<unknown>;
+    /** The event to claim, if it is not `sampleEvent`. */
     readonly e?: WarifuEvent;
     readonly afterMs?: number;
     readonly options?: ClientOptions;
@@ -176,57 +181,63 @@ describe("the memory of completed events", () => {
     readonly omitted?: string;
   };
   const cases: Record<string, Case> = {
-    "done": { before: doing(done), want: "DUPLICATE", body: "42" },
-    "recorded": { before: (c) => c.record(e, done), want: "DUPLICATE", body: "42" },
-    "by somebody else": { before: byAnother, want: "DUPLICATE", body: "42" },
-    "rejected": { before: doing({ outcome: "REJECTED" }), want: "DUPLICATE" },
-    "large": { before: doing(large), want: "DUPLICATE", omitted: "BATCH_BUDGET" },
-    "other content": { before: doing(done), e: digested("e", "four"), want: "MISMATCH" },
-    "no common scheme": { before: doing(done), e: event("e"), want: "MISMATCH" },
-    "another event": { before: doing(done), e: digested("f", "three"), want: "UNPROTECTED" },
-    "the window's end": { before: doing(done), afterMs: windowMs, want: "UNPROTECTED" },
-    "before it": { before: doing(done), afterMs: windowMs - 1000, want: "DUPLICATE", body: "42" },
-    "released": { before: releasing, want: "UNPROTECTED" },
-    "memory off": { before: doing(done), options: { memoryBytes: 0 }, want: "UNPROTECTED" },
-    "unprotected": { down: doing(done), want: "DUPLICATE", body: "42" },
-    "unprotected, others": { down: doing(done), e: digested("e", "four"), want: "MISMATCH" },
+    "completed with do": { before: completeWith(done), want: "DUPLICATE", body: "42" },
+    "completed with record": { before: (c) => c.record(sampleEvent, done), want: "DUPLICATE", body: "42" },
+    "completed by another attempt": { before: completeElsewhere, want: "DUPLICATE", body: "42" },
+    "rejected": { before: completeWith({ outcome: "REJECTED" }), want: "DUPLICATE" },
+    "a body too large to cache": { before: completeWith(large), want: "DUPLICATE", omitted: "BATCH_BUDGET" },
+    "other content": { before: completeWith(done), e: eventWithDigest("e", "four"), want: "MISMATCH" },
+    "no common scheme": { before: completeWith(done), e: event("e"), want: "MISMATCH" },
+    "another event": { before: completeWith(done), e: eventWithDigest("f", "three"), want: "UNPROTECTED" },
+    "at the end of the redelivery window": { before: completeWith(done), afterMs: windowMs, want: "UNPROTECTED" },
+    "just before the end of the window": { before: completeWith(done), afterMs: windowMs - 1000, want: "DUPLICATE", body: "42" },
+    "released": { before: claimAndRelease, want: "UNPROTECTED" },
+    "cache disabled": { before: completeWith(done), options: { memoryBytes: 0 }, want: "UNPROTECTED" },
+    "completed unprotected": { down: completeWith(done), want: "DUPLICATE", body: "42" },
+    "completed unprotected, other content": { down: completeWith(done), e: eventWithDigest("e", "four"), want: "MISMATCH" },
   };
-  test.each(Object.entries(cases))("%s", async (_, { before, down, e: asked = e, afterMs = 0, options = {}, want, body = "", omitted = "NONE" }) => {
-    const { client, fake } = await failingOpen(options);
-    await before?.(client, fake);
-    fake.down();
-    await down?.(client);
-    if (afterMs > 0) vi.setSystemTime(Date.now() + afterMs); // as a machine that slept
-    await client.policy("billing");
-    for (let n = 0; n < 2; n++) {
-      const claim = await client.claim(asked);
-      expect(claim).toMatchObject({ decision: want, accepted: want === "DUPLICATE", local: want !== "UNPROTECTED" });
-      if (claim.decision === "DUPLICATE") {
-        expect(new TextDecoder().decode(claim.stored.body)).toBe(body);
-        expect(claim.stored.omitted).toBe(omitted);
-        if (body !== "") expect(claim.stored).toMatchObject({ contentType: "text/plain", metadata: { k: "v" }, outcome: "SUCCEEDED" });
-        claim.stored.body.fill(0); // it is the caller's
+  test.each(Object.entries(cases))(
+    "%s",
+    async (_, { before, down, e: claimed = sampleEvent, afterMs = 0, options = {}, want, body = "", omitted = "NONE" }) => {
+      const { client, fake } = await setupFailOpen(options);
+      await before?.(client, fake);
+      fake.down();
+      await down?.(client);
+      if (afterMs > 0) vi.setSystemTime(Date.now() + afterMs); // as after a machine sleeps
+      await client.policy("billing");
+      for (let n = 0; n < 2; n++) {
+        const claim = await client.claim(claimed);
+        expect(claim).toMatchObject({ decision: want, accepted: want === "DUPLICATE", local: want !== "UNPROTECTED" });
+        if (claim.decision === "DUPLICATE") {
+          expect(new TextDecoder().decode(claim.stored.body)).toBe(body);
+          expect(claim.stored.omitted).toBe(omitted);
+          if (body !== "") expect(claim.stored).toMatchObject({
+            contentType: "text/plain", metadata: { k: "v" }, outcome: "SUCCEEDED",
+          });
+          claim.stored.body.fill(0); // must not affect the second claim
+        }
+        if (claim.decision === "UNPROTECTED" && claim.grant !== undefined) await client.release(claim.grant);
       }
-      if (claim.decision === "UNPROTECTED" && claim.grant !== undefined) await client.release(claim.grant);
-    }
-  });
+    },
+  );
 });
 
-describe("what this client is at work on is not run beside it", () => {
+describe("during an outage, an event that this client is handling does not run concurrently", () => {
+  // Columns: name, whether the first claim is granted, the delay, how the first grant ends, and the second decision.
   test.each<[string, boolean, number, "complete" | "release" | undefined, Claim["decision"]]>([
     ["granted", true, 0, undefined, "IN_PROGRESS"],
-    ["granted, nearly lapsed", true, leaseMs - 1, undefined, "IN_PROGRESS"],
-    ["granted, lapsed", true, leaseMs, undefined, "UNPROTECTED"],
+    ["granted, lease nearly expired", true, leaseMs - 1, undefined, "IN_PROGRESS"],
+    ["granted, lease expired", true, leaseMs, undefined, "UNPROTECTED"],
     ["unprotected", false, 3_600_000, undefined, "IN_PROGRESS"],
     ["unprotected, released", false, 0, "release", "UNPROTECTED"],
     ["unprotected, completed", false, 0, "complete", "DUPLICATE"],
   ])("%s", async (_, granted, waitMs, end, want) => {
-    const { client, fake } = await failingOpen();
+    const { client, fake } = await setupFailOpen();
     if (!granted) fake.down();
     const first = await client.claim(event("e"));
     expect(first.decision).toBe(granted ? "GRANTED" : "UNPROTECTED");
     fake.down();
-    if (waitMs < leaseMs * 2) await pass(waitMs);
+    if (waitMs < leaseMs * 2) await advanceTime(waitMs);
     else vi.setSystemTime(Date.now() + waitMs);
     if (end !== undefined && first.decision === "UNPROTECTED" && first.grant !== undefined) await client[end](first.grant);
     const claim = await client.claim(event("e"));
@@ -236,12 +247,12 @@ describe("what this client is at work on is not run beside it", () => {
     expect(claim.retryAfterMs).toBeLessThanOrEqual(5000);
   });
 
-  test("a grant that is extended is held for as long, and one that ended is not", async () => {
-    const { client, fake } = await failingOpen();
+  test("an extended grant blocks the event until it is released", async () => {
+    const { client, fake } = await setupFailOpen();
     const claim = await client.claim(event("e"));
     if (claim.decision !== "GRANTED") throw new Error(claim.decision);
     const longer = await client.extend(claim.grant, { leaseMs: 3_600_000 });
-    vi.setSystemTime(Date.now() + 1_800_000); // as a machine that slept
+    vi.setSystemTime(Date.now() + 1_800_000); // as after a machine sleeps
     fake.down();
     expect((await client.claim(event("e"))).decision).toBe("IN_PROGRESS");
     fake.up();
@@ -251,8 +262,8 @@ describe("what this client is at work on is not run beside it", () => {
   });
 });
 
-test("of many deliveries of one event to this client one runs", async () => {
-  const { client, fake } = await failingOpen();
+test("one of 200 concurrent deliveries runs during an outage", async () => {
+  const { client, fake } = await setupFailOpen();
   fake.down();
   let ran = 0;
   const results = await Promise.all(Array.from({ length: 200 }, () => client.do(event("e"), () => { ran++; })));
@@ -261,15 +272,15 @@ test("of many deliveries of one event to this client one runs", async () => {
   expect(results.filter((r) => r.accepted)).toHaveLength(1);
 });
 
-describe("one attempt is one run", () => {
-  test("however often it asks", async () => {
-    const { client, fake } = await failingOpen();
+describe("a caller-supplied attempt ID", () => {
+  test("opens one run per event, however often it claims", async () => {
+    const { client, fake } = await setupFailOpen();
     fake.down();
-    const grants = await Promise.all(Array.from({ length: 50 }, () => openClaim(client, event("e"), { attemptId })));
+    const grants = await Promise.all(Array.from({ length: 50 }, () => claimUnprotected(client, event("e"), { attemptId })));
     expect(new Set(grants.map((g) => g.attemptId))).toEqual(new Set([attemptId]));
     expect(client.unprotected()).toMatchObject({ open: 1, waiting: 0 });
     expect(await client.record(event("e"), {}, { attemptId })).toMatchObject({ decision: "UNPROTECTED", grant: undefined });
-    const other = await openClaim(client, event("f"), { attemptId });
+    const other = await claimUnprotected(client, event("f"), { attemptId });
     expect(client.unprotected()).toMatchObject({ open: 2, waiting: 0 });
     await client.complete(grants[0] ?? other);
     await client.complete(other);
@@ -277,8 +288,8 @@ describe("one attempt is one run", () => {
     expect(await client.claim(event("e"), { attemptId })).toMatchObject({ decision: "DUPLICATE", ownAttempt: true, local: true });
   });
 
-  test("one ID for two events remembers each by itself", async () => {
-    const { client, fake } = await failingOpen();
+  test("is tracked separately for two events", async () => {
+    const { client, fake } = await setupFailOpen();
     const claims = await Promise.all(["e", "f"].map((id) => client.claim(event(id), { attemptId })));
     for (const claim of claims) if (claim.decision === "GRANTED" && claim.grant.eventId === "e") await client.complete(claim.grant);
     fake.down();
@@ -287,13 +298,13 @@ describe("one attempt is one run", () => {
   });
 });
 
-describe("a server that says UNPROTECTED itself", () => {
+describe("an UNPROTECTED decision from the server runs the handler unless the client is FAIL_CLOSED", () => {
   test.each([
     ["AS_DECLARED", true, true],
     ["AS_DECLARED", false, true],
     ["FAIL_CLOSED", true, false],
     ["FAIL_OPEN", false, true],
-  ] as const)("client %s, known %s: runs %s", async (failurePolicy, known, runs) => {
+  ] as const)("client %s, policy known %s: runs %s", async (failurePolicy, known, runs) => {
     const { client, fake } = setup({ failurePolicy });
     fake.policy = () => {
       if (!known) throw rpcError(Code.Unavailable, Reason.STORE_UNAVAILABLE);
@@ -310,12 +321,12 @@ describe("a server that says UNPROTECTED itself", () => {
     if (runs) expect(await work).toMatchObject({ decision: "UNPROTECTED", accepted: true });
     else expect(await failureOf(work)).toMatchObject({ kind: "UNAVAILABLE", onUnavailable: "FAIL_CLOSED" });
     expect(ran).toBe(runs);
-    expect(fake.strict.has("e")).toBe(failurePolicy === "FAIL_CLOSED");
+    expect(fake.failClosedClaims.has("e")).toBe(failurePolicy === "FAIL_CLOSED");
   });
 });
 
-test("a journal without room closes, says so to the server too, and opens again", async () => {
-  const { client, fake } = await failingOpen({ journal: memoryJournal({ bytesMax: 64 << 10 }) });
+test("a full journal fails closed, also in its requests to the server, until space is freed", async () => {
+  const { client, fake } = await setupFailOpen({ journal: memoryJournal({ bytesMax: 64 << 10 }) });
   fake.down();
   const grants: UnprotectedGrant[] = [];
   let full: WarifuError | undefined;
@@ -333,94 +344,96 @@ test("a journal without room closes, says so to the server too, and opens again"
   expect(stats.bytes).toBeLessThanOrEqual(stats.bytesMax);
   expect((await failureOf(client.do(event("late"), mustNotRun))).kind).toBe("UNAVAILABLE");
   fake.up();
-  await pass(10_000); // the breaker probes
+  await advanceTime(10_000); // the breaker probes
   expect((await client.claim(event("while full"))).decision).toBe("GRANTED");
-  expect(fake.strict.has("while full")).toBe(true);
+  expect(fake.failClosedClaims.has("while full")).toBe(true);
   for (const grant of grants) await client.release(grant);
   fake.down();
-  await openClaim(client, event("room again"));
+  await claimUnprotected(client, event("room again"));
   fake.up();
-  await pass(10_000);
+  await advanceTime(10_000);
   expect((await client.claim(event("afterwards"))).decision).toBe("GRANTED");
-  expect(fake.strict.has("afterwards")).toBe(false);
+  expect(fake.failClosedClaims.has("afterwards")).toBe(false);
 });
 
-test("a lone claim that may have been granted is not given back under a run", async () => {
-  const { client, fake } = await failingOpen();
+test("a claim whose response was lost is not released while its unprotected run is open", async () => {
+  const { client, fake } = await setupFailOpen();
   fake.after = (rpc) => {
     if (rpc === "Claim") throw new ConnectError("reset by peer", Code.Unavailable);
   };
-  const grant = await openClaim(client, event("e"), { waitMs: 1000 });
-  await pass(1000);
-  expect([fake.stateOf("e"), fake.asked("Release")]).toEqual([pb.State.IN_PROGRESS, 0]);
+  const grant = await claimUnprotected(client, event("e"), { waitMs: 1000 });
+  await advanceTime(1000);
+  expect([fake.stateOf("e"), fake.requestCount("Release")]).toEqual([pb.State.IN_PROGRESS, 0]);
   await client.complete(grant);
-  await settleAll(client, fake);
+  await recoverAndReconcile(client, fake);
   expect(fake.stateOf("e")).toBe(pb.State.COMPLETED);
 });
 
-test("what ran unprotected is a duplicate also while it is not reconciled", async () => {
-  const { client, fake } = await failingOpen();
+test("an unprotected run is a local duplicate until it is reconciled", async () => {
+  const { client, fake } = await setupFailOpen();
   fake.down();
   await client.do(event("e"), () => undefined);
-  fake.lose("Reconcile");
-  await pass(10_000);
+  fake.failOnly("Reconcile");
+  await advanceTime(10_000);
   expect(await client.do(event("e"), mustNotRun)).toMatchObject({ decision: "DUPLICATE", accepted: true, local: true });
-  await settleAll(client, fake);
+  await recoverAndReconcile(client, fake);
   expect(await client.claim(event("e"))).toMatchObject({ decision: "DUPLICATE", local: false });
 });
 
-test("servers journal no run that is none", async () => {
-  const { client, fake } = await failingOpen();
+test("claims for locally known events request FAIL_CLOSED, so that the server journals no false run", async () => {
+  const { client, fake } = await setupFailOpen();
   await client.do(event("done"), () => undefined);
   await client.claim(event("held"));
   fake.after = () => { throw rpcError(Code.Unavailable, Reason.STORE_UNAVAILABLE); };
   for (const [id, want] of [["done", "DUPLICATE"], ["held", "IN_PROGRESS"], ["new", "UNPROTECTED"]] as const) {
     expect((await client.claim(event(id))).decision).toBe(want);
-    expect(fake.strict.has(id)).toBe(want !== "UNPROTECTED");
+    expect(fake.failClosedClaims.has(id)).toBe(want !== "UNPROTECTED");
   }
 });
 
-test("only what waits is answered locally while the server is there", async () => {
-  const { client, fake } = await failingOpen();
+test("while the server is up, only unreconciled events are decided locally", async () => {
+  const { client, fake } = await setupFailOpen();
   await client.do(event("done"), () => undefined);
   await client.claim(event("held"));
   fake.down();
   await client.do(event("alone"), () => undefined);
-  fake.lose("Reconcile");
-  await pass(10_000); // the breaker probes
+  fake.failOnly("Reconcile");
+  await advanceTime(10_000); // the breaker probes
   await client.claim(event("probe"));
   for (const [id, local] of [["done", false], ["held", false], ["alone", true]] as const) {
     const claim = await client.claim(event(id));
     expect([id, claim.local, ["DUPLICATE", "IN_PROGRESS"].includes(claim.decision)]).toEqual([id, local, true]);
   }
-  fake.records.delete("done"); // as an operator forgets it
+  fake.records.delete("done"); // as if an operator forgot it
   expect((await client.claim(event("done"))).decision).toBe("GRANTED");
-  await settleAll(client, fake);
+  await recoverAndReconcile(client, fake);
   expect(await client.claim(event("alone"))).toMatchObject({ local: false, decision: "DUPLICATE" });
 });
 
-test("who left while the run was journaled does not begin it", async () => {
-  let letGo = (): void => undefined;
-  const slow = { ...memoryJournal(), put: () => new Promise<void>((resolve) => { letGo = resolve; }) };
-  const { client, fake } = await failingOpen({ journal: slow });
+test("a caller that aborts during the journal write does not run the handler", async () => {
+  let finishPut = (): void => undefined;
+  const slow = { ...memoryJournal(), put: () => new Promise<void>((resolve) => { finishPut = resolve; }) };
+  const { client, fake } = await setupFailOpen({ journal: slow });
   fake.down();
   const caller = new AbortController();
   const work = failureOf(client.do(event("e"), mustNotRun, { signal: caller.signal }));
-  await pass(0);
+  await advanceTime(0);
   expect(client.unprotected()).toMatchObject({ open: 0, waiting: 0 });
   caller.abort();
   expect((await work).kind).toBe("CANCELED");
-  letGo();
-  await pass(0);
+  finishPut();
+  await advanceTime(0);
   expect(client.unprotected()).toMatchObject({ open: 0, waiting: 0, bytes: 0, refused: 0 });
 });
 
-test("a completion that cannot be journaled is the caller's to know, and may be sent again", async () => {
+test("a completion that cannot be journaled fails, and can be retried", async () => {
   const journal = memoryJournal();
   let broken = false;
-  const { client, fake } = await failingOpen({ journal: { ...journal, put: () => broken ? Promise.reject(new Error("disk")) : Promise.resolve() } });
+  const { client, fake } = await setupFailOpen({
+    journal: { ...journal, put: () => broken ? Promise.reject(new Error("disk")) : Promise.resolve() },
+  });
   fake.down();
-  const grant = await openClaim(client, event("e"));
+  const grant = await claimUnprotected(client, event("e"));
   broken = true;
   const e = await failureOf(client.complete(grant));
   expect([e.op, e.kind, e.message.includes("disk")]).toEqual(["complete", "UNAVAILABLE", true]);
@@ -429,6 +442,6 @@ test("a completion that cannot be journaled is the caller's to know, and may be 
   await expect(client.do(event("g"), mustNotRun)).rejects.toThrow("disk");
   broken = false;
   await client.complete(grant);
-  await settleAll(client, fake);
-  expect(fake.runs.map((r) => r.evidence)).toEqual([pb.Evidence.RAN]);
+  await recoverAndReconcile(client, fake);
+  expect(fake.reconciledRuns.map((r) => r.evidence)).toEqual([pb.Evidence.RAN]);
 });

@@ -1,7 +1,4 @@
-/**
- * A server small enough to be read, with faults at every seam, and clients of it whose
- * consumer is FAIL_OPEN. It follows the contract where failing open depends on it.
- */
+/** A minimal fake server with fault hooks, and clients for it. It implements only what failing open depends on. */
 
 import { clone, create } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
@@ -22,7 +19,7 @@ export const leaseMs = 30_000;
 export const refreshMs = 20_000;
 export const windowMs = 4 * 3_600_000;
 
-interface Kept {
+interface FakeRecord {
   state: pb.State;
   attemptId: string;
   fence: bigint;
@@ -35,34 +32,34 @@ type Fault = (rpc: string, signal: AbortSignal) => void | Promise<void>;
 
 const predatesAbandoning = create(ItemErrorSchema, { code: "invalid_argument", info: { reason: Reason.INVALID_FIELD, field: "ran_at" } });
 
-export class Fake {
-  /** Runs ahead of an RPC: what it throws means that nothing is applied. */
+export class FakeServer {
+  /** Runs before an RPC. If it throws, nothing is applied. */
   before: Fault = () => undefined;
-  /** Runs behind it: what it throws loses the reply of what was applied. */
+  /** Runs after an RPC is applied. If it throws, the response is lost. */
   after: Fault = () => undefined;
   /** Fails one item of a batch. */
-  item: (eventId: string) => ItemError | undefined = () => undefined;
-  /** Fails one run that is to be reconciled. */
-  run: (item: pb.ReconcileItem) => ItemError | undefined = () => undefined;
+  claimItemError: (eventId: string) => ItemError | undefined = () => undefined;
+  /** Fails one item of a Reconcile request. */
+  reconcileItemError: (item: pb.ReconcileItem) => ItemError | undefined = () => undefined;
   editClaim: (r: pb.ClaimResponse) => void = () => undefined;
   editReconcile: (r: pb.ReconcileResponse) => void = () => undefined;
-  /** Answers GetPolicy; the faults above are not for it. */
+  /** Responds to GetPolicy, which the hooks above do not affect. */
   policy: () => pb.OnUnavailable | Promise<pb.OnUnavailable> = () => pb.OnUnavailable.FAIL_CLOSED;
 
-  /** Of the policy; 0: it does not say. */
+  /** The policy's result size limit. 0 leaves it unset. */
   resultBytesMax = 0;
 
-  readonly records = new Map<string, Kept>();
+  readonly records = new Map<string, FakeRecord>();
   readonly rpcs = new Map<string, number>();
-  /** The events whose last claim said FAIL_CLOSED. */
-  readonly strict = new Set<string>();
-  readonly runs: pb.ReconcileItem[] = [];
-  /** The items of each reconcile that was answered. */
-  readonly sent: number[] = [];
+  /** The events whose last claim requested FAIL_CLOSED. */
+  readonly failClosedClaims = new Set<string>();
+  readonly reconciledRuns: pb.ReconcileItem[] = [];
+  /** The number of items in each Reconcile request that was applied. */
+  readonly reconcileBatchSizes: number[] = [];
   private fence = 0n;
 
   get transport(): Transport {
-    useConnect(connectCaller); // first calls are not to wait for it, by a clock that stands still
+    useConnect(connectCaller); // preload it, because a dynamic import would not finish under fake timers
     return createRouterTransport((router) => {
       router.service(pb.ClaimService, {
         claim: (r, { signal }) => this.serve("Claim", signal, () => this.claim(r)),
@@ -70,7 +67,7 @@ export class Fake {
           this.serve("BatchClaim", signal, () =>
             create(pb.BatchClaimResponseSchema, {
               results: r.items.map((i) => {
-                const value = this.item(i.eventId);
+                const value = this.claimItemError(i.eventId);
                 return { result: value === undefined ? { case: "claim" as const, value: this.claim(i) } : { case: "error" as const, value } };
               }),
             }),
@@ -109,7 +106,7 @@ export class Fake {
     });
   }
 
-  /** Has nobody answer, until `up`. */
+  /** Fails every RPC as unavailable, until `up`. */
   down(): void {
     this.before = () => {
       throw new ConnectError("down", Code.Unavailable);
@@ -120,14 +117,14 @@ export class Fake {
     this.before = () => undefined;
   }
 
-  /** Has the given RPC alone go unanswered. */
-  lose(rpc: string): void {
+  /** Fails only this RPC as unavailable. */
+  failOnly(rpc: string): void {
     this.before = (called) => {
       if (called === rpc) throw new ConnectError("not yet", Code.Unavailable);
     };
   }
 
-  asked(rpc: string): number {
+  requestCount(rpc: string): number {
     return this.rpcs.get(rpc) ?? 0;
   }
 
@@ -135,31 +132,33 @@ export class Fake {
     return this.records.get(eventId)?.state ?? pb.State.ABSENT;
   }
 
-  keep(eventId: string, kept: Partial<Kept>): void {
-    const record: Kept = { state: pb.State.COMPLETED, attemptId: "another", fence: 0n, untilMs: Infinity, digest: "", done: undefined };
-    this.records.set(eventId, { ...record, ...kept });
+  putRecord(eventId: string, fields: Partial<FakeRecord>): void {
+    const record: FakeRecord = {
+      state: pb.State.COMPLETED, attemptId: "another", fence: 0n, untilMs: Infinity, digest: "", done: undefined,
+    };
+    this.records.set(eventId, { ...record, ...fields });
   }
 
   private count(rpc: string): void {
-    this.rpcs.set(rpc, this.asked(rpc) + 1);
+    this.rpcs.set(rpc, this.requestCount(rpc) + 1);
   }
 
-  private async serve<T>(rpc: string, signal: AbortSignal, answer: () => T): Promise<T> {
+  private async serve<T>(rpc: string, signal: AbortSignal, respond: () => T): Promise<T> {
     this.count(rpc);
     await this.before(rpc, signal);
-    const reply = answer();
+    const reply = respond();
     await this.after(rpc, signal);
     return reply;
   }
 
   private claim(r: pb.ClaimRequest): pb.ClaimResponse {
-    if (r.onUnavailable === pb.OnUnavailable.FAIL_CLOSED) this.strict.add(r.eventId);
-    else this.strict.delete(r.eventId);
+    if (r.onUnavailable === pb.OnUnavailable.FAIL_CLOSED) this.failClosedClaims.add(r.eventId);
+    else this.failClosedClaims.delete(r.eventId);
     const { consumer, eventId, attemptId } = r;
     const out = create(pb.ClaimResponseSchema, { consumer, eventId, accepted: false, protocolVersion: 1 });
     const digest = String(r.digests[0]?.value ?? "");
     const unknown = { state: pb.State.RELEASED, attemptId: "", fence: 0n, untilMs: 0, digest, done: undefined };
-    const record: Kept = this.records.get(eventId) ?? unknown;
+    const record: FakeRecord = this.records.get(eventId) ?? unknown;
     this.records.set(eventId, record);
     if (record.digest !== digest) {
       out.decision = pb.Decision.MISMATCH;
@@ -185,7 +184,7 @@ export class Fake {
     return out;
   }
 
-  private grant(record: Kept, r: pb.ClaimRequest, out: pb.ClaimResponse): void {
+  private grant(record: FakeRecord, r: pb.ClaimRequest, out: pb.ClaimResponse): void {
     if (record.attemptId !== r.attemptId) {
       const untilMs = Date.now() + leaseMs;
       Object.assign(record, { attemptId: r.attemptId, fence: ++this.fence, untilMs, state: pb.State.IN_PROGRESS });
@@ -231,11 +230,11 @@ export class Fake {
   }
 
   private reconcile({ items }: pb.ReconcileRequest): pb.ReconcileResponse {
-    this.sent.push(items.length);
+    this.reconcileBatchSizes.push(items.length);
     const out = create(pb.ReconcileResponseSchema, {
       protocolVersion: 1,
       results: items.map((item) => {
-        const value = item.evidence === pb.Evidence.NOT_STARTED ? predatesAbandoning : this.run(item);
+        const value = item.evidence === pb.Evidence.NOT_STARTED ? predatesAbandoning : this.reconcileItemError(item);
         return { result: value === undefined ? { case: "reconcile" as const, value: this.settle(item) } : { case: "error" as const, value } };
       }),
     });
@@ -244,7 +243,7 @@ export class Fake {
   }
 
   private settle(item: pb.ReconcileItem): pb.ReconcileAnswer {
-    this.runs.push(clone(pb.ReconcileItemSchema, item));
+    this.reconciledRuns.push(clone(pb.ReconcileItemSchema, item));
     const { consumer, eventId, attemptId, completion } = item;
     const record = this.records.get(eventId);
     const own = record?.attemptId === attemptId;
@@ -252,7 +251,7 @@ export class Fake {
     const out = create(pb.ReconcileAnswerSchema, { consumer, eventId, attemptId });
     if (record === undefined) {
       out.settlement = ran ? pb.Settlement.RECORDED : pb.Settlement.UNKNOWN_RUN;
-      if (ran) this.keep(eventId, { attemptId, done: completion, digest: String(item.digests[0]?.value ?? "") });
+      if (ran) this.putRecord(eventId, { attemptId, done: completion, digest: String(item.digests[0]?.value ?? "") });
     } else if (own && record.state === pb.State.COMPLETED) {
       out.settlement = pb.Settlement.UNCHANGED;
     } else if (own && ran) {
@@ -267,36 +266,36 @@ export class Fake {
   }
 }
 
-/** A client of a server that knows nothing yet. */
-export function setup(options: ClientOptions = {}): { client: Client; fake: Fake } {
-  const fake = new Fake();
+/** Creates an empty fake server, and a client that does not retry. */
+export function setup(options: ClientOptions = {}): { client: Client; fake: FakeServer } {
+  const fake = new FakeServer();
   return { client: createClient({ transport: fake.transport, retry: { tries: 1 }, ...options }), fake };
 }
 
-/** A client whose consumer is FAIL_OPEN, which it knows. */
-export async function failingOpen(options: ClientOptions = {}): Promise<{ client: Client; fake: Fake }> {
+/** Like `setup`, but the consumer is FAIL_OPEN and the client has already fetched that policy. */
+export async function setupFailOpen(options: ClientOptions = {}): Promise<{ client: Client; fake: FakeServer }> {
   const { client, fake } = setup(options);
   fake.policy = () => pb.OnUnavailable.FAIL_OPEN;
   await client.policy("billing");
   return { client, fake };
 }
 
-/** Timers, Date and performance are the test's; promises are not. */
-export function fakeTime(): void {
+/** Fakes timers, Date and performance. Promises stay real. */
+export function useFakeTime(): void {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "Date", "performance"] });
 }
 
-export async function pass(ms: number): Promise<void> {
+export async function advanceTime(ms: number): Promise<void> {
   await vi.advanceTimersByTimeAsync(ms);
 }
 
-/** Has the server back and waits until all is reconciled. */
-export async function settleAll(client: Client, fake: Fake): Promise<void> {
+/** Brings the server back up, and advances time until every run is reconciled. */
+export async function recoverAndReconcile(client: Client, fake: FakeServer): Promise<void> {
   fake.up();
   for (let n = 0; n < 1000; n++) {
     const { waiting, open } = client.unprotected();
     if (waiting + open === 0) return;
-    await pass(100);
+    await advanceTime(100);
   }
   throw new Error(`not reconciled: ${JSON.stringify(client.unprotected())}`);
 }
@@ -305,7 +304,7 @@ export function event(id: string): WarifuEvent {
   return { consumer: "billing", id };
 }
 
-export function digested(id: string, content: string): WarifuEvent & { readonly digests: readonly Digest[] } {
+export function eventWithDigest(id: string, content: string): WarifuEvent & { readonly digests: readonly Digest[] } {
   return { consumer: "billing", id, digests: [{ scheme: "test.v1", value: new TextEncoder().encode(content) }] };
 }
 
@@ -316,7 +315,7 @@ export function rpcError(code: Code, reason: Reason, more: { notApplied?: boolea
   return new ConnectError("told by the server", code, undefined, [{ desc: ErrorInfoSchema, value }]);
 }
 
-/** Go's words for Connect's codes, which items carry. */
+/** `code` is a Connect code in its wire spelling, such as "invalid_argument". */
 export function itemError(code: string, reason: Reason, field = ""): ItemError {
   return create(ItemErrorSchema, { code, info: { reason, field, notApplied: true } });
 }

@@ -5,6 +5,7 @@ import { openOn } from "../../src/node/journal.js";
 import { FormatError, frameOf, headerOf, newNonce, scan } from "../../src/node/journal-format.js";
 import { MemoryDisk, osError } from "./disk.js";
 
+// Tests the fail-open journal's file format and crash safety. A file is a 32-byte header followed by checksummed frames.
 const path = "dir/runs.journal";
 
 function open(disk: MemoryDisk): Promise<Journal> {
@@ -13,15 +14,15 @@ function open(disk: MemoryDisk): Promise<Journal> {
 
 const text = (s: string): Uint8Array => new TextEncoder().encode(s);
 
-/** What a journal has, as text. */
-async function found(disk: MemoryDisk): Promise<string[]> {
+/** Opens the journal and returns its entries as "id=text". */
+async function recoverEntries(disk: MemoryDisk): Promise<string[]> {
   const journal = await open(disk);
   const left = journal.recover().map(({ id, data }) => `${String(id)}=${new TextDecoder().decode(data)}`);
   await journal.close();
   return left;
 }
 
-test("what earlier versions wrote is read", () => {
+test("the file format matches the golden bytes, and a newer version is rejected", () => {
   const nonce = Buffer.from("0123456789abcdef", "hex");
   const changes = [
     { id: 1, data: text("ab") },
@@ -40,80 +41,80 @@ test("what earlier versions wrote is read", () => {
   expect(() => scan(file)).toThrow("newer version");
 });
 
-test("an entry in the shape of a frame is none", () => {
+test("entry data that looks like a frame is not parsed as one", () => {
   const nonce = newNonce();
   const inner = frameOf(newNonce(), [{ id: 9, data: text("x") }]);
   const file = Buffer.concat([headerOf(nonce, 32), frameOf(nonce, [{ id: 1, data: inner }])]);
   expect([...scan(file).live.keys()]).toEqual([1]);
-  expect([...scan(file.subarray(0, file.length - 1)).live.keys()]).toEqual([]); // torn, and not damaged
+  expect([...scan(file.subarray(0, file.length - 1)).live.keys()]).toEqual([]); // a torn tail is not corruption
 });
 
-/** A journal of five writes, and where each of them ends. */
-async function written(): Promise<{ file: Buffer; ends: number[] }> {
+/** Writes four entries and removes entry 2. It returns the file, and its size after each of the five writes. */
+async function writeSampleJournal(): Promise<{ file: Buffer; ends: number[] }> {
   const disk = new MemoryDisk();
   const journal = await open(disk);
   const ends: number[] = [];
-  const size = (): number => disk.crashes(path).after?.length ?? 0;
+  const size = (): number => disk.crashImages(path).after?.length ?? 0;
   for (const id of [1, 2, 3, 4]) {
     await journal.put(id, text(`entry ${String(id)}`));
     ends.push(size());
   }
   await journal.remove([2]);
   ends.push(size());
-  return { file: disk.crashes(path).after ?? Buffer.alloc(0), ends };
+  return { file: disk.crashImages(path).after ?? Buffer.alloc(0), ends };
 }
 
-test("a file that ends at any byte has what was acknowledged before it", async () => {
-  const { file, ends } = await written();
+test("a file truncated at any byte keeps every complete write", async () => {
+  const { file, ends } = await writeSampleJournal();
   for (let cut = 32; cut <= file.length; cut++) {
-    const whole = ends.filter((end) => end <= cut).length;
-    const want = [1, 2, 3, 4].filter((id) => id <= whole && !(id === 2 && whole === 5));
+    const completeWrites = ends.filter((end) => end <= cut).length;
+    const want = [1, 2, 3, 4].filter((id) => id <= completeWrites && !(id === 2 && completeWrites === 5));
     const disk = MemoryDisk.of(path, file.subarray(0, cut));
-    expect(await found(disk), `cut at ${String(cut)}`).toEqual(want.map((id) => `${String(id)}=entry ${String(id)}`));
-    expect(await found(disk)).toHaveLength(want.length); // the torn tail is gone for good
+    expect(await recoverEntries(disk), `cut at ${String(cut)}`).toEqual(want.map((id) => `${String(id)}=entry ${String(id)}`));
+    expect(await recoverEntries(disk)).toHaveLength(want.length); // reopening gives the same entries
   }
 });
 
-test("a bit that flips is refused, unless it is in the last write", async () => {
-  const { file, ends } = await written();
+test("a flipped bit fails the open, except in the last write, which is dropped", async () => {
+  const { file, ends } = await writeSampleJournal();
   const last = ends.at(-2) ?? 0;
   for (let at = 0; at < file.length; at++) {
     const flipped = Buffer.from(file);
     flipped.writeUInt8(flipped.readUInt8(at) ^ (1 << at % 8), at);
     if (at >= last) {
-      expect(await found(MemoryDisk.of(path, flipped)), `byte ${String(at)}`).toHaveLength(4);
+      expect(await recoverEntries(MemoryDisk.of(path, flipped)), `byte ${String(at)}`).toHaveLength(4);
       continue;
     }
-    await expect(found(MemoryDisk.of(path, flipped)), `byte ${String(at)}`).rejects.toMatchObject({
+    await expect(recoverEntries(MemoryDisk.of(path, flipped)), `byte ${String(at)}`).rejects.toMatchObject({
       op: "journal",
-      reason: /^(DAMAGED|BROKEN)$/, // a version that is newer is not damage
+      reason: /^(DAMAGED|BROKEN)$/, // a flipped version byte reads as a newer version, which is BROKEN
     });
   }
 });
 
-test("damage says what to do, and leaves the file as it is", async () => {
-  const { file } = await written();
+test("a corrupt file is left unchanged, and the error explains how to recover", async () => {
+  const { file } = await writeSampleJournal();
   file.writeUInt8(file.readUInt8(60) ^ 1, 60);
   const disk = MemoryDisk.of(path, file);
-  await expect(found(disk)).rejects.toThrow(/DAMAGED: dir\/runs.journal: .*at byte 32; move the directory aside/);
-  expect(disk.crashes(path).after).toEqual(file);
+  await expect(recoverEntries(disk)).rejects.toThrow(/DAMAGED: dir\/runs.journal: .*at byte 32; move the directory aside/);
+  expect(disk.crashImages(path).after).toEqual(file);
 });
 
-test("a file that was closed, or written anew, has no torn tail", async () => {
-  const { file } = await written();
+test("after a close or a compaction, a damaged last frame is corruption rather than a torn tail", async () => {
+  const { file } = await writeSampleJournal();
   const disk = MemoryDisk.of(path, file);
   const opened = await open(disk);
-  const renewed = disk.crashes(path).after ?? Buffer.alloc(0);
+  const compacted = disk.crashImages(path).after ?? Buffer.alloc(0);
   await opened.put(7, text("seven"));
   await opened.close();
-  const closed = disk.crashes(path).after ?? Buffer.alloc(0);
-  for (const at of [40, renewed.length - 1]) {
-    renewed.writeUInt8(renewed.readUInt8(at) ^ 1, at);
-    expect(() => scan(renewed)).toThrow(FormatError);
-    renewed.writeUInt8(renewed.readUInt8(at) ^ 1, at);
+  const closed = disk.crashImages(path).after ?? Buffer.alloc(0);
+  for (const at of [40, compacted.length - 1]) {
+    compacted.writeUInt8(compacted.readUInt8(at) ^ 1, at);
+    expect(() => scan(compacted)).toThrow(FormatError);
+    compacted.writeUInt8(compacted.readUInt8(at) ^ 1, at);
   }
-  expect(() => scan(renewed.subarray(0, -1))).toThrow(FormatError);
-  closed.writeUInt8(closed.readUInt8(closed.length - 21) ^ 1, closed.length - 21); // the end of 7
+  expect(() => scan(compacted.subarray(0, -1))).toThrow(FormatError);
+  closed.writeUInt8(closed.readUInt8(closed.length - 21) ^ 1, closed.length - 21); // the last byte of entry 7
   expect(() => scan(closed)).toThrow(FormatError);
 });
 
@@ -122,8 +123,8 @@ test.each([
   ["write", "EDQUOT", "FULL"],
   ["write", "EIO", "BROKEN"],
   ["sync", "EIO", "BROKEN"],
-  ["sync", "ENOSPC", "BROKEN"], // nobody knows what is on disk
-])("a %s that fails with %s: %s", async (op, code, reason) => {
+  ["sync", "ENOSPC", "BROKEN"], // the disk's contents are unknown after a failed sync
+])("a %s that fails with %s reports %s, and only FULL allows later writes", async (op, code, reason) => {
   const disk = new MemoryDisk();
   const journal = await open(disk);
   await journal.put(1, text("one"));
@@ -136,64 +137,68 @@ test.each([
   if (reason === "FULL") await third;
   else await expect(third).rejects.toMatchObject({ reason });
   await journal.close();
-  const has = await found(disk);
-  expect(has).toEqual(expect.arrayContaining(["1=one", ...(reason === "FULL" ? ["3=three"] : [])]));
-  expect(has.includes("3=three")).toBe(reason === "FULL");
+  const recovered = await recoverEntries(disk);
+  expect(recovered).toEqual(expect.arrayContaining(["1=one", ...(reason === "FULL" ? ["3=three"] : [])]));
+  expect(recovered.includes("3=three")).toBe(reason === "FULL");
 });
 
 test("a crash at any call and any byte loses nothing that was acknowledged", async () => {
   const disk = new MemoryDisk();
-  const images: { file: Buffer | undefined; must: Map<number, string>; may: Map<number, string> }[] = [];
-  const must = new Map<number, string>(); // acknowledged
-  const may = new Map<number, string>(); // asked for
+  const images: { file: Buffer | undefined; acknowledged: Map<number, string>; attempted: Map<number, string> }[] = [];
+  const acknowledged = new Map<number, string>();
+  const attempted = new Map<number, string>();
   let previous: Buffer | undefined;
-  const keep = (file: Buffer | undefined): void => {
-    images.push({ file: file === undefined ? undefined : Buffer.from(file), must: new Map(must), may: new Map(may) });
+  const saveImage = (file: Buffer | undefined): void => {
+    images.push({
+      file: file === undefined ? undefined : Buffer.from(file),
+      acknowledged: new Map(acknowledged),
+      attempted: new Map(attempted),
+    });
   };
   disk.before = () => {
-    const { before, after } = disk.crashes(path);
-    keep(before);
-    keep(after);
+    const { before, after } = disk.crashImages(path);
+    saveImage(before);
+    saveImage(after);
     if (after === undefined || after === previous) return;
-    // A write that came to the disk in part.
+    // Simulate writes that reached the disk partially.
     const from = previous === undefined || previous.length > after.length ? after.length : previous.length;
-    for (let cut = from; cut < after.length; cut += 1009) keep(after.subarray(0, cut));
+    for (let cut = from; cut < after.length; cut += 1009) saveImage(after.subarray(0, cut));
     previous = after;
   };
   const journal = await open(disk);
   for (let id = 1; id < 50; id++) {
-    const value = long(id);
-    may.set(id, value);
+    const value = valueFor(id);
+    attempted.set(id, value);
     await journal.put(id, text(value));
-    must.set(id, value);
-    if (id <= 3) continue; // these are old when the file is written anew
-    must.delete(id - 1);
+    acknowledged.set(id, value);
+    if (id <= 3) continue; // the first entries stay, so that compaction has to copy them
+    acknowledged.delete(id - 1);
     if (id > 4) await journal.remove([id - 1]);
-    may.delete(id - 1);
+    attempted.delete(id - 1);
   }
   await journal.close();
-  let renewed = 0;
+  let largeImages = 0;
   for (const image of images) {
-    const has = new Map(await foundOf(image.file));
-    for (const [id, value] of image.must) if (has.get(id) !== value) expect.fail(`${String(id)} is lost`);
-    for (const [id, value] of has) if (value !== long(id)) expect.fail(`${String(id)} is another`);
-    if ((image.file?.length ?? 0) > journalBytesMin) renewed++;
+    const recovered = new Map(await scanEntries(image.file));
+    for (const [id, value] of image.acknowledged) if (recovered.get(id) !== value) expect.fail(`${String(id)} is lost`);
+    for (const [id, value] of recovered) if (value !== valueFor(id)) expect.fail(`${String(id)} has the wrong contents`);
+    if ((image.file?.length ?? 0) > journalBytesMin) largeImages++;
     expect(image.file?.length ?? 0).toBeLessThanOrEqual(2 * journalBytesMin);
   }
-  expect(renewed).toBeGreaterThan(10);
+  expect(largeImages).toBeGreaterThan(10);
 });
 
-function long(id: number): string {
+function valueFor(id: number): string {
   return String(1000 + id).repeat(1000);
 }
 
-async function foundOf(file: Buffer | undefined): Promise<[number, string][]> {
+async function scanEntries(file: Buffer | undefined): Promise<[number, string][]> {
   if (file === undefined) return [];
   const { live } = scan(file);
   return Promise.resolve([...live].map(([id, { at, length }]) => [id, file.toString("utf8", at, at + length)]));
 }
 
-test("without space for a copy the file grows on for a while, and recovers", async () => {
+test("when compaction has no space, the file grows to a limit, and shrinks once space is free", async () => {
   const disk = new MemoryDisk();
   const journal = await open(disk);
   const big = new Uint8Array(20_000);
@@ -208,29 +213,29 @@ test("without space for a copy the file grows on for a while, and recovers", asy
     });
   }
   expect(full).toMatchObject({ reason: "FULL" });
-  expect(disk.crashes(path).after?.length).toBeLessThanOrEqual(3 * journalBytesMin);
+  expect(disk.crashImages(path).after?.length).toBeLessThanOrEqual(3 * journalBytesMin);
   disk.before = () => undefined;
   await journal.put(3, big);
-  expect(disk.crashes(path).after?.length).toBeLessThan(journalBytesMin);
+  expect(disk.crashImages(path).after?.length).toBeLessThan(journalBytesMin);
   await journal.remove([2, 3]);
   await journal.close();
-  expect(await found(disk)).toEqual(["1=stays"]);
+  expect(await recoverEntries(disk)).toEqual(["1=stays"]);
 });
 
-test("what is settled does not stay", async () => {
+test("removed entries are compacted away, and a closed journal rejects writes", async () => {
   const disk = new MemoryDisk();
   const journal = await open(disk);
   for (let id = 1; id <= 5; id++) await journal.put(id, new Uint8Array(15_000));
   await journal.remove([1, 2, 3, 4, 5]);
   await journal.put(6, text("six"));
-  expect(disk.crashes(path).after?.length).toBeLessThan(1000);
+  expect(disk.crashImages(path).after?.length).toBeLessThan(1000);
   await journal.remove([6]);
   await journal.close();
-  expect(disk.crashes(path).after).toHaveLength(32);
+  expect(disk.crashImages(path).after).toHaveLength(32);
   await expect(journal.put(7, text("seven"))).rejects.toMatchObject({ reason: "BROKEN" });
 });
 
-test("calls of one moment share a write, in their order", async () => {
+test("concurrent calls share one sync and apply in order", async () => {
   const disk = new MemoryDisk();
   const journal = await open(disk);
   let syncs = 0;
@@ -245,30 +250,30 @@ test("calls of one moment share a write, in their order", async () => {
     journal.put(3, text("d")),
     journal.close(), // waits for them
   ]);
-  expect(syncs).toBe(2); // and the one of close
-  expect(await found(disk)).toEqual(["1=b", "3=d"]);
+  expect(syncs).toBe(2); // one for the calls and one for close
+  expect(await recoverEntries(disk)).toEqual(["1=b", "3=d"]);
 });
 
-test("a directory whose rename may be lost is written no more", async () => {
+test("a failed directory sync during compaction stops all further writes", async () => {
   const disk = new MemoryDisk();
   const journal = await open(disk);
-  let grown = 0;
+  let successfulPuts = 0;
   disk.before = (op) => {
     if (op === "syncDir") throw osError("EIO");
   };
   for (let n = 0; n < 12; n++) {
     const done = await journal.put(1, new Uint8Array(20_000)).then(() => true, () => false);
     if (!done) break;
-    grown++;
+    successfulPuts++;
   }
-  expect(grown).toBe(6);
+  expect(successfulPuts).toBe(6);
   disk.before = () => undefined;
   await expect(journal.put(2, text("two"))).rejects.toMatchObject({ reason: "BROKEN" });
   await journal.close();
   expect(disk.open).toBe(0);
 });
 
-test("a directory is given back, and no file is left open, where opening or closing fails", async () => {
+test("a failed open or close releases the lock, and a failed open leaks no file", async () => {
   const disk = new MemoryDisk();
   const unlock = vi.fn(() => Promise.resolve());
   disk.before = (op) => {

@@ -1,4 +1,4 @@
-/** The journal in files on the operating system's file system: whose it is, and what survives a kill. */
+/** Tests the file journal on a real file system: locking, permissions and recovery after SIGKILL. */
 
 import type { ChildProcess } from "node:child_process";
 import { spawn } from "node:child_process";
@@ -19,15 +19,15 @@ let directories = 0;
 beforeAll(async () => {
   await bundleForNode(new URL("../../src/node/journal.ts", import.meta.url), join(program, "journal.js"));
   writeFileSync(join(program, "package.json"), '{ "type": "module" }');
-  writeFileSync(join(program, "child.js"), child);
+  writeFileSync(join(program, "child.js"), childScript);
 });
 
 afterAll(() => {
   rmSync(home, { recursive: true });
 });
 
-/** Puts entries, removes every third, and says what was acknowledged, until it is killed. */
-const child = `
+/** Puts entries until it is killed, and prints each acknowledged step. Every third entry is overwritten and kept for 12 IDs. */
+const childScript = `
 import { fileJournal } from "./journal.js";
 const journal = await fileJournal(process.argv[2], { bytesMax: 64 << 10 });
 const left = journal.recover();
@@ -48,7 +48,7 @@ function newDirectory(): string {
   return join(home, String(++directories));
 }
 
-/** A child, and each of its lines until it is gone. */
+/** Starts the child, and returns it with its output lines. */
 function start(directory: string): { process: ChildProcess; lines: AsyncIterable<string> } {
   const process_ = spawn(process.execPath, [join(program, "child.js"), directory], { stdio: ["ignore", "pipe", "inherit"] });
   return { process: process_, lines: createInterface({ input: process_.stdout }) };
@@ -63,32 +63,34 @@ test("entries acknowledged before SIGKILL are recovered by the next process", as
   let last = 0;
   for (let round = 0; round < soak(4, 12); round++) {
     const { process: victim, lines } = start(directory);
-    const ends = new Map<number, string>();
-    const until = 5 + Math.floor(30 * Math.random());
-    let said = 0;
+    const lastSteps = new Map<number, string>();
+    const killAfter = 5 + Math.floor(30 * Math.random());
+    let linesRead = 0;
     for await (const line of lines) {
-      const [what = "", n = "0"] = line.split(" ");
-      if (what === "open") continue;
-      ends.set(Number(n), what);
-      if (++said === until) victim.kill("SIGKILL"); // what it says until then counts too
+      const [step = "", n = "0"] = line.split(" ");
+      if (step === "open") continue;
+      lastSteps.set(Number(n), step);
+      if (++linesRead === killAfter) victim.kill("SIGKILL"); // lines printed before it dies still count
     }
     const journal = await fileJournal(directory, { bytesMax: 64 << 10 });
     const found = entries(journal);
     await journal.close();
-    const newest = Math.max(last, ...ends.keys());
-    const where = `round ${String(round)}, killed after ${String(until)}`;
-    for (const [n, what] of ends) {
+    const newest = Math.max(last, ...lastSteps.keys());
+    const where = `round ${String(round)}, killed after ${String(killAfter)}`;
+    for (const [n, step] of lastSteps) {
       if (n <= newest - 12) continue; // may have been removed by now
-      if (what === "put") expect([...found.keys()].includes(n) || n % 3 > 0, `${where}: ${String(n)} is lost`).toBe(true);
-      if (what === "done") expect(found.get(n), `${where}: the end of ${String(n)}`).toBe(n % 3 === 0 ? "x".repeat(500) : undefined);
+      if (step === "put") expect([...found.keys()].includes(n) || n % 3 > 0, `${where}: ${String(n)} is lost`).toBe(true);
+      if (step === "done") expect(found.get(n), `${where}: the end of ${String(n)}`).toBe(
+        n % 3 === 0 ? "x".repeat(500) : undefined,
+      );
     }
-    expect(ends.size, where).toBeGreaterThan(1);
+    expect(lastSteps.size, where).toBeGreaterThan(1);
     last = newest;
   }
   expect(readdirSync(directory)).toEqual(["runs.journal"]);
 });
 
-test("one client at a time has it, in one process or two, until the other is gone", async () => {
+test("a directory is locked to one journal until its process closes it or dies", async () => {
   const directory = newDirectory();
   const locked = { name: "WarifuError", op: "journal", reason: "LOCKED" };
   const first = await fileJournal(directory);
@@ -97,7 +99,7 @@ test("one client at a time has it, in one process or two, until the other is gon
   const { process: other, lines } = start(directory);
   const reading = lines[Symbol.asyncIterator]();
   await reading.next();
-  other.kill("SIGSTOP"); // one that is paused is not gone
+  other.kill("SIGSTOP"); // a paused process keeps the lock
   await expect(fileJournal(directory)).rejects.toMatchObject(locked);
   other.kill("SIGKILL");
   while (!(await reading.next()).done);
@@ -107,16 +109,16 @@ test("one client at a time has it, in one process or two, until the other is gon
   await next.close();
 });
 
-test("of many that come at once at most one has it", async () => {
+test("at most one of many concurrent opens gets the lock", async () => {
   const directory = newDirectory();
-  const comers = await Promise.all(Array.from({ length: 12 }, () => fileJournal(directory).catch(() => undefined)));
-  const journals = comers.filter((j) => j !== undefined);
+  const opened = await Promise.all(Array.from({ length: 12 }, () => fileJournal(directory).catch(() => undefined)));
+  const journals = opened.filter((j) => j !== undefined);
   expect(journals.length).toBeLessThanOrEqual(1);
   for (const journal of journals) await journal.close();
   await (await fileJournal(directory)).close();
 });
 
-test("it is its owner's alone, made one level deep, and where it cannot be it says so", async () => {
+test("files are private and persist; bad paths, bad sizes and foreign files are rejected", async () => {
   const directory = newDirectory();
   const journal = await fileJournal(directory);
   await journal.put(1, Buffer.from("one"));
@@ -127,7 +129,7 @@ test("it is its owner's alone, made one level deep, and where it cannot be it sa
   await journal.close();
   const again = await fileJournal(directory);
   expect(entries(again)).toEqual(new Map([[2, "two"]]));
-  expect(again.recover()).toEqual([]); // once
+  expect(again.recover()).toEqual([]); // entries are returned only once
   await again.close();
   await expect(fileJournal(join(directory, "a", "b"))).rejects.toMatchObject({ reason: "BROKEN" });
   await expect(fileJournal(join(directory, "x".repeat(120)))).rejects.toThrow("too long for a lock");
@@ -137,5 +139,5 @@ test("it is its owner's alone, made one level deep, and where it cannot be it sa
   writeFileSync(join(directory, "runs.journal"), "something else, which is no journal at all");
   await expect(fileJournal(directory)).rejects.toMatchObject({ reason: "DAMAGED" });
   rmSync(join(directory, "runs.journal"));
-  await (await fileJournal(directory)).close(); // the lock was given back
+  await (await fileJournal(directory)).close(); // the failed open released the lock
 });

@@ -1,4 +1,4 @@
-/** The bookkeeping of unprotected runs, over a journal that outlives it and one that fails. */
+/** Tests RunLog, which tracks unprotected runs in a journal: ordering, restarts, size limits and journal failures. */
 
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { Evidence, Outcome, ResultOmitted } from "../../src/gen/warifu/v1/claim_pb.js";
@@ -10,8 +10,8 @@ import { RunLog } from "../../src/journal/run-log.js";
 import { withoutResult } from "../../src/journal/entry.js";
 import { timestampOf } from "../../src/encoding/time.js";
 import fc from "../fast-check.js";
-import { fakeTime, pass } from "./fake.js";
-import { MapJournal } from "./map.js";
+import { useFakeTime, advanceTime } from "./fake.js";
+import { ArrayJournal } from "./array-journal.js";
 
 afterEach(() => vi.useRealTimers());
 
@@ -32,22 +32,24 @@ function completion(n: number, bytes: number): Completion {
   return { ...withoutResult({ outcome }), result, contentType: "text/plain", metadata: { n: String(n) } };
 }
 
-/** What is pending, in short. */
-function pending(runs: RunLog, after = 0, most = Infinity): string[] {
-  return runs.pending(after, most).map(({ item: { eventId, evidence, completion: c } }) => {
-    const left = c === undefined ? "" : ` ${c.resultOmitted === ResultOmitted.UNSPECIFIED ? String(c.result.length) : "omitted"}`;
-    return `${eventId} ${Evidence[evidence]}${left}`;
+/** Summarizes each pending run as "event evidence", followed by its body size or "omitted". */
+function pending(runs: RunLog, after = 0, limit = Infinity): string[] {
+  return runs.pending(after, limit).map(({ item: { eventId, evidence, completion: c } }) => {
+    const summary = c === undefined
+      ? ""
+      : ` ${c.resultOmitted === ResultOmitted.UNSPECIFIED ? String(c.result.length) : "omitted"}`;
+    return `${eventId} ${Evidence[evidence]}${summary}`;
   });
 }
 
 test.each([
   ["in memory", undefined],
-  ["on a shelf", [] as JournalEntry[]],
-])("what was begun is pending once it has ended, in the order of its begin, until it is settled: %s", async (_, shelf) => {
-  const runs = new RunLog(shelf === undefined ? memoryJournal() : new MapJournal(shelf));
+  ["persistent", [] as JournalEntry[]],
+])("a run is pending from its end until it is removed, in the order in which runs began: %s", async (_, entries) => {
+  const runs = new RunLog(entries === undefined ? memoryJournal() : new ArrayJournal(entries));
   const all: Run[] = [];
   for (let n = 0; n < 5; n++) all.push(await runs.begin(item(n)));
-  const [a, b, c, d, e] = all as [Run, Run, Run, Run, Run]; // as many as were begun
+  const [a, b, c, d, e] = all as [Run, Run, Run, Run, Run];
   expect(pending(runs)).toEqual([]);
   await runs.complete(d, completion(3, 10));
   runs.endUnknown(a);
@@ -58,7 +60,7 @@ test.each([
   expect(runs.stats()).toMatchObject({ waiting: 3, open: 1, oldest: new Date(1), broken: false, refused: 0 });
   const two = runs.pending(0, 2);
   await runs.remove(two);
-  await runs.remove(two); // again is no harm
+  await runs.remove(two); // removal is idempotent
   expect(pending(runs)).toEqual(["order-3 RAN 10"]);
   for (const again of [runs.complete(d, completion(3, 1)), runs.discard(b)]) await expect(again).rejects.toThrow("already ended");
   expect(() => { runs.endUnknown(a); }).toThrow("already ended");
@@ -76,28 +78,28 @@ test.each([
   expect(runs.stats().broken).toBe(true);
 });
 
-test("after a restart what was under way may have run, the rest is as it was, and no ID is used twice", async () => {
-  const shelf: JournalEntry[] = [];
-  const first = new RunLog(new MapJournal(shelf));
+test("after a restart, open runs are MAY_HAVE_RUN, ended runs are unchanged, and IDs are not reused", async () => {
+  const entries: JournalEntry[] = [];
+  const first = new RunLog(new ArrayJournal(entries));
   await first.begin(item(0));
   await first.complete(await first.begin(item(1)), completion(1, 5000));
   await first.discard(await first.begin(item(2)));
   first.endUnknown(await first.begin(item(3)));
-  const second = new RunLog(new MapJournal(shelf));
+  const second = new RunLog(new ArrayJournal(entries));
   expect(pending(second)).toEqual(["order-0 MAY_HAVE_RUN", "order-1 RAN 5000", "order-3 MAY_HAVE_RUN"]);
   const [, ran] = second.pending(0, 9);
   expect(ran?.item).toMatchObject({ ...item(1), evidence: Evidence.RAN, completion: completion(1, 5000) });
-  expect(second.stats().bytes).toBe(shelf.reduce((n, e) => n + 40 + e.data.length, 0));
+  expect(second.stats().bytes).toBe(entries.reduce((n, e) => n + 40 + e.data.length, 0));
   const next = await second.begin(item(4));
-  expect(next.id).toBe(Math.max(...shelf.map((e) => e.id)));
-  expect(new Set(shelf.map((e) => e.id)).size).toBe(4);
-  const damaged = new MapJournal([{ id: 1, data: new Uint8Array([0xff, 0xff]) }]);
+  expect(next.id).toBe(Math.max(...entries.map((e) => e.id)));
+  expect(new Set(entries.map((e) => e.id)).size).toBe(4);
+  const damaged = new ArrayJournal([{ id: 1, data: new Uint8Array([0xff, 0xff]) }]);
   expect(() => new RunLog(damaged)).toThrow(/DAMAGED.*move the journal aside/);
 });
 
-test("the bound refuses runs before they begin; those that began end all the same", async () => {
-  const shelf: JournalEntry[] = [];
-  const runs = new RunLog(new MapJournal(shelf));
+test("a full journal rejects new runs, but open runs can still complete", async () => {
+  const entries: JournalEntry[] = [];
+  const runs = new RunLog(new ArrayJournal(entries));
   const all: Run[] = [];
   let full: unknown;
   while (full === undefined) {
@@ -105,42 +107,42 @@ test("the bound refuses runs before they begin; those that began end all the sam
   }
   expect(full).toMatchObject({ reason: "FULL" });
   expect(all.length).toBeGreaterThan(40);
-  const [first, second] = all as [Run, Run]; // there are more
-  await runs.complete(first, completion(0, 20_000)); // no room for its body
+  const [first, second] = all as [Run, Run];
+  await runs.complete(first, completion(0, 20_000)); // no space for its body
   await runs.complete(second, completion(1, 900));
   for (const run of all.slice(2)) await runs.complete(run, completion(2, 1));
-  const left = pending(runs);
-  expect(left.slice(0, 3)).toEqual(["order-0 RAN omitted", "order-1 RAN 900", "order-2 RAN 1"]);
+  const summary = pending(runs);
+  expect(summary.slice(0, 3)).toEqual(["order-0 RAN omitted", "order-1 RAN 900", "order-2 RAN 1"]);
   const kept = runs.pending(0, 1)[0]?.item.completion;
   expect(kept).toMatchObject({ outcome: Outcome.SUCCEEDED, contentType: "text/plain", resultOmitted: ResultOmitted.TOO_LARGE });
   expect(kept?.resultSha256).toEqual(new Uint8Array(await crypto.subtle.digest("SHA-256", new Uint8Array(20_000))));
   const { bytes, bytesMax, refused } = runs.stats();
   expect([bytes <= bytesMax, refused]).toEqual([true, 1]);
-  expect(bytes).toBe(shelf.reduce((n, e) => n + 40 + e.data.length, 0));
-  await runs.complete(await runs.begin(item(99)), completion(2, 20_000)); // what was not needed is free
-  expect(pending(new RunLog(new MapJournal(shelf)))).toEqual(pending(runs));
+  expect(bytes).toBe(entries.reduce((n, e) => n + 40 + e.data.length, 0));
+  await runs.complete(await runs.begin(item(99)), completion(2, 20_000)); // unused reserved space was freed
+  expect(pending(new RunLog(new ArrayJournal(entries)))).toEqual(pending(runs));
 });
 
 const many = Object.fromEntries(Array.from({ length: 17 }, (_, n) => [String(n), ""]));
 const big = "x".repeat((4 << 10) + 1);
 test.each<[string, Partial<Completion>, boolean]>([
-  ["body", { result: new Uint8Array((512 << 10) + 1) }, false],
-  ["metadata", { metadata: { k: big } }, false],
-  ["pairs", { metadata: many }, false],
-  ["type", { contentType: big }, false],
-  ["left out before", { resultOmitted: ResultOmitted.TOO_LARGE, resultSha256: new Uint8Array(32).fill(7) }, true],
-  ["largest", { result: new Uint8Array(512 << 10), contentType: "t".repeat(255), metadata: { k: big.slice(2) } }, true],
-])("that a run ended is never lost for its size: %s", async (_, more, whole) => {
-  const shelf: JournalEntry[] = [];
-  const runs = new RunLog(new MapJournal(shelf, 1 << 20));
-  const done = { ...withoutResult({ outcome: Outcome.REJECTED }), ...more };
+  ["body too large", { result: new Uint8Array((512 << 10) + 1) }, false],
+  ["metadata too large", { metadata: { k: big } }, false],
+  ["too many metadata pairs", { metadata: many }, false],
+  ["content type too long", { contentType: big }, false],
+  ["already omitted", { resultOmitted: ResultOmitted.TOO_LARGE, resultSha256: new Uint8Array(32).fill(7) }, true],
+  ["at the limits", { result: new Uint8Array(512 << 10), contentType: "t".repeat(255), metadata: { k: big.slice(2) } }, true],
+])("an oversized completion is journaled without its result: %s", async (_, overrides, keptWhole) => {
+  const entries: JournalEntry[] = [];
+  const runs = new RunLog(new ArrayJournal(entries, 1 << 20));
+  const done = { ...withoutResult({ outcome: Outcome.REJECTED }), ...overrides };
   await runs.complete(await runs.begin(item(1)), done);
-  const kept = new RunLog(new MapJournal(shelf)).pending(0, 1)[0]?.item.completion;
+  const kept = new RunLog(new ArrayJournal(entries)).pending(0, 1)[0]?.item.completion;
   const { result, ...rest } = done;
-  if (whole) expect([kept, Buffer.compare(kept?.result ?? new Uint8Array(), result)]).toMatchObject([rest, 0]);
-  const less = { outcome: Outcome.REJECTED, resultOmitted: ResultOmitted.TOO_LARGE, result: new Uint8Array() };
-  if (!whole) expect(kept).toMatchObject(less);
-  if (!whole) expect(kept?.resultSha256).toHaveLength(32);
+  if (keptWhole) expect([kept, Buffer.compare(kept?.result ?? new Uint8Array(), result)]).toMatchObject([rest, 0]);
+  const omitted = { outcome: Outcome.REJECTED, resultOmitted: ResultOmitted.TOO_LARGE, result: new Uint8Array() };
+  if (!keptWhole) expect(kept).toMatchObject(omitted);
+  if (!keptWhole) expect(kept?.resultSha256).toHaveLength(32);
 });
 
 test.each<[string, Partial<ReconcileItem>]>([
@@ -148,11 +150,11 @@ test.each<[string, Partial<ReconcileItem>]>([
   ["no event", { eventId: "" }],
   ["no attempt", { attemptId: "" }],
   ["long event", { eventId: "é".repeat(257) }],
-  ["digests", { digests: Array.from({ length: 9 }, () => item(0).digests).flat() }],
-  ["value", { digests: item(0).digests.map((d) => ({ ...d, value: new Uint8Array(65) })) }],
-])("a run beyond the contract's limits is none: %s", async (_, more) => {
+  ["too many digests", { digests: Array.from({ length: 9 }, () => item(0).digests).flat() }],
+  ["long digest value", { digests: item(0).digests.map((d) => ({ ...d, value: new Uint8Array(65) })) }],
+])("a run beyond the API's limits is rejected as INVALID: %s", async (_, overrides) => {
   const runs = new RunLog(memoryJournal());
-  await expect(runs.begin({ ...item(1), ...more })).rejects.toMatchObject({ kind: "INVALID" });
+  await expect(runs.begin({ ...item(1), ...overrides })).rejects.toMatchObject({ kind: "INVALID" });
   await runs.begin({ ...item(1), eventId: "é".repeat(256) });
   expect(runs.stats()).toMatchObject({ open: 1, refused: 0 });
 });
@@ -161,10 +163,10 @@ describe("a journal that fails", () => {
   test.each([
     ["FULL", journalError("FULL", "no space"), false],
     ["BROKEN", journalError("BROKEN", "gone"), true],
-    ["of another's making", new Error("quota"), true],
-  ])("%s: nothing is begun, and what is under way can be ended when it works again", async (_, fault, broken) => {
-    const shelf: JournalEntry[] = [];
-    const journal = new MapJournal(shelf);
+    ["a custom journal's error", new Error("quota"), true],
+  ])("%s: no run begins, and open runs can complete after it recovers", async (_, fault, broken) => {
+    const entries: JournalEntry[] = [];
+    const journal = new ArrayJournal(entries);
     const runs = new RunLog(journal);
     const run = await runs.begin(item(0));
     const empty = await runs.begin(item(1));
@@ -182,16 +184,16 @@ describe("a journal that fails", () => {
     await expect(runs.remove(done)).rejects.toBe(fault);
     expect(pending(runs)).toEqual([]);
     journal.fault = () => Promise.resolve();
-    await runs.close(); // what was not forgotten is now
-    expect(shelf).toEqual([]);
+    await runs.close(); // retries the failed removal
+    expect(entries).toEqual([]);
   });
 
-  test("who does not wait for it does not run, and what came there is forgotten", async () => {
-    const shelf: JournalEntry[] = [];
-    const journal = new MapJournal(shelf);
+  test("a caller that aborts during a slow write does not run, and its entry is removed", async () => {
+    const entries: JournalEntry[] = [];
+    const journal = new ArrayJournal(entries);
     const runs = new RunLog(journal);
-    let letGo = (): void => undefined;
-    const slow = new Promise<void>((resolve) => { letGo = resolve; });
+    let unblock = (): void => undefined;
+    const slow = new Promise<void>((resolve) => { unblock = resolve; });
     journal.fault = () => slow;
     const caller = new AbortController();
     const begun = runs.begin(item(0), caller.signal);
@@ -199,34 +201,36 @@ describe("a journal that fails", () => {
     await expect(begun).rejects.toBe("left");
     expect(runs.stats()).toMatchObject({ open: 0, bytes: 0, refused: 0 });
     await expect(runs.begin(item(1), caller.signal)).rejects.toBe("left");
-    letGo();
+    unblock();
     await runs.begin(item(2));
-    expect(pending(new RunLog(new MapJournal(shelf)))).toEqual(["order-2 MAY_HAVE_RUN"]);
+    expect(pending(new RunLog(new ArrayJournal(entries)))).toEqual(["order-2 MAY_HAVE_RUN"]);
   });
 
-  test("the end of a run waits 10 s for it", async () => {
-    fakeTime();
-    const journal = new MapJournal([]);
+  test("completing or discarding a run waits at most 10 s for a journal that hangs", async () => {
+    useFakeTime();
+    const journal = new ArrayJournal([]);
     const runs = new RunLog(journal);
     const run = await runs.begin(item(0));
     const other = await runs.begin(item(1));
     journal.fault = () => new Promise(() => undefined);
     const ended = runs.complete(run, completion(0, 1)).then(() => "ran", String);
-    const voided = runs.discard(other).then(() => "voided", String);
-    await pass(9999);
+    const discarded = runs.discard(other).then(() => "voided", String);
+    await advanceTime(9999);
     expect(runs.stats()).toMatchObject({ open: 1, waiting: 0 });
-    await pass(1);
-    expect(await Promise.all([ended, voided])).toEqual([expect.stringContaining("timed out"), "voided"]);
+    await advanceTime(1);
+    expect(await Promise.all([ended, discarded])).toEqual([expect.stringContaining("timed out"), "voided"]);
     runs.endUnknown(run);
     expect(pending(runs)).toEqual(["order-0 MAY_HAVE_RUN"]);
   });
 });
 
-/** What a run may be found as after a crash. */
-interface Known {
+/** The model of one run: what a restart must or may recover for it. */
+interface ModelRun {
   readonly n: number;
   run: Run | undefined;
+  /** Whether a restart must recover the run. */
   must: boolean;
+  /** Whether its completion was acknowledged, and whether one was attempted. */
   ran: boolean;
   mayRan: boolean;
 }
@@ -236,35 +240,37 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
   const ops = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(20)), { maxLength: 60 });
   await fc.assert(
     fc.asyncProperty(ops, async (history) => {
-      const shelf: JournalEntry[] = [];
-      let journal = new MapJournal(shelf);
+      const entries: JournalEntry[] = [];
+      let journal = new ArrayJournal(entries);
       let runs = new RunLog(journal);
-      const all: Known[] = [];
+      const all: ModelRun[] = [];
       for (const [op, x] of history) {
         const open = all.filter((k) => k.run !== undefined);
         const one = open[x % Math.max(1, open.length)];
         if (op === "begin") {
-          const known: Known = { n: all.length, run: undefined, must: false, ran: false, mayRan: false };
+          const known: ModelRun = { n: all.length, run: undefined, must: false, ran: false, mayRan: false };
           all.push(known);
           known.run = await runs.begin(item(known.n)).catch(() => undefined);
           known.must = known.run !== undefined;
         } else if (op === "fault") {
-          let left = x % 4;
-          journal.fault = () => (left-- > 0 ? Promise.reject(new Error("disk")) : Promise.resolve());
+          let summary = x % 4;
+          journal.fault = () => (summary-- > 0 ? Promise.reject(new Error("disk")) : Promise.resolve());
         } else if (op === "settle") {
           for (const { item: settled } of runs.pending(0, x)) {
             Object.assign(all[Number(settled.eventId.slice(6))] ?? {}, { must: false });
           }
           await runs.remove(runs.pending(0, x)).catch(() => undefined);
         } else if (op === "crash") {
-          journal = new MapJournal(shelf);
+          journal = new ArrayJournal(entries);
           runs = new RunLog(journal);
           const found = new Map(runs.pending(0, Infinity).map((r) => [r.item.eventId, r.item]));
           for (const k of all) {
             const entry = found.get(`order-${String(k.n)}`);
             expect(entry !== undefined || !k.must, `run ${String(k.n)} is lost`).toBe(true);
             const ran = entry?.evidence === Evidence.RAN;
-            expect(entry === undefined || ((!k.ran || ran) && (k.mayRan || !ran)), `run ${String(k.n)} has another end`).toBe(true);
+            expect(
+              entry === undefined || ((!k.ran || ran) && (k.mayRan || !ran)), `run ${String(k.n)} has the wrong evidence`,
+            ).toBe(true);
             Object.assign(k, { run: undefined, must: entry !== undefined, ran, mayRan: ran });
           }
         } else if (one?.run !== undefined) {

@@ -1,4 +1,4 @@
-/** The fail-open rule, from the table that the Go SDK runs too. */
+/** Checks when the client fails open, against the vectors that the Go SDK also runs. `opens` means that the handler runs. */
 
 import { Code } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -7,9 +7,9 @@ import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { ClaimOptions, Client } from "../../src/index.js";
 import { retryable } from "../../src/index.js";
 import { loadVectors } from "../vectors.js";
-import { event, failingOpen, fakeTime, itemError, leaseMs, pass, refreshMs, rpcError } from "./fake.js";
+import { event, setupFailOpen, useFakeTime, itemError, leaseMs, advanceTime, refreshMs, rpcError } from "./fake.js";
 
-beforeEach(fakeTime);
+beforeEach(useFakeTime);
 afterEach(() => vi.useRealTimers());
 
 const { errors, retries, known } = loadVectors("failopen.json", {
@@ -19,7 +19,7 @@ const { errors, retries, known } = loadVectors("failopen.json", {
 });
 
 /** An enum value by its name in any spelling, or by its number. */
-function named<T extends number>(values: Readonly<Record<string, T | string>>, name: string): T {
+function enumValue<T extends number>(values: Readonly<Record<string, T | string>>, name: string): T {
   const plain = (s: string): string => s.replaceAll("_", "").toLowerCase();
   const value = Number(Object.entries(values).find(([key]) => plain(key) === plain(name))?.[1] ?? name);
   expect(value).not.toBeNaN();
@@ -36,55 +36,55 @@ test("every reason is in the table", () => {
   expect(Object.values(Reason).filter((r) => typeof r === "string" && !errors.some((e) => e.reason === r))).toEqual([]);
 });
 
-test.each(errors)("error $reason, $code", async ({ reason, code, kind, opens }) => {
+test.each(errors)("the error $reason, $code fails open only if its vector does", async ({ reason, code, kind, opens }) => {
   for (const item of [false, true]) {
-    const { client, fake } = await failingOpen();
-    if (item) fake.item = () => itemError(code, named<Reason>(Reason, reason));
-    else fake.before = () => { throw rpcError(named<Code>(Code, code), named<Reason>(Reason, reason)); };
+    const { client, fake } = await setupFailOpen();
+    if (item) fake.claimItemError = () => itemError(code, enumValue<Reason>(Reason, reason));
+    else fake.before = () => { throw rpcError(enumValue<Code>(Code, code), enumValue<Reason>(Reason, reason)); };
     const closed = { ran: false, end: { kind, onUnavailable: kind === "UNAVAILABLE" ? "FAIL_CLOSED" : undefined } };
     const open = { ran: true, end: { decision: "UNPROTECTED", accepted: true } };
     // Long enough to open the circuit breaker, if the error counted towards it.
     for (const [n, ms] of [600, 600, 0, 0].entries()) {
       expect(await deliver(client, String(n))).toMatchObject(opens ? open : closed);
-      await pass(ms);
+      await advanceTime(ms);
     }
     if (!opens) continue;
     fake.policy = () => pb.OnUnavailable.FAIL_CLOSED;
-    await pass(refreshMs);
+    await advanceTime(refreshMs);
     expect(await deliver(client)).toMatchObject(closed);
   }
 });
 
-test.each(retries)("retries: $name", async ({ replies, deadline_ms: timeoutMs = 60_000, opens }) => {
+test.each(retries)("after retries: $name", async ({ replies, deadline_ms: timeoutMs = 60_000, opens }) => {
   for (const [rpc, waitMs] of [["BatchClaim", 0], ["Claim", 1000]] as const) {
-    const { client, fake } = await failingOpen({ retry: { tries: 3 } });
+    const { client, fake } = await setupFailOpen({ retry: { tries: 3 } });
     fake.before = () => {
-      const row = errors.find((e) => e.reason === replies[Math.min(fake.asked(rpc), replies.length) - 1])!;
-      throw rpcError(named<Code>(Code, row.code), named<Reason>(Reason, row.reason), { retryAfterMs: 1000 });
+      const row = errors.find((e) => e.reason === replies[Math.min(fake.requestCount(rpc), replies.length) - 1])!;
+      throw rpcError(enumValue<Code>(Code, row.code), enumValue<Reason>(Reason, row.reason), { retryAfterMs: 1000 });
     };
     const work = deliver(client, "e", { waitMs, timeoutMs });
-    await pass(3000);
+    await advanceTime(3000);
     expect((await work).ran).toBe(opens);
-    expect(fake.asked(rpc)).toBeGreaterThanOrEqual(replies.length);
+    expect(fake.requestCount(rpc)).toBeGreaterThanOrEqual(replies.length);
   }
 });
 
-test.each(known)("known key: $seen, after $after_ms ms", async ({ seen, after_ms: afterMs, opens }) => {
+test.each(known)("an event already seen as $seen, $after_ms ms later", async ({ seen, after_ms: afterMs, opens }) => {
   for (const reachable of [false, true]) {
-    const { client, fake } = await failingOpen();
-    fake.lose("BatchComplete");
+    const { client, fake } = await setupFailOpen();
+    fake.failOnly("BatchComplete");
     for (const state of seen) {
       fake.records.clear();
       fake.editClaim = (r) => {
-        if (state !== "RELEASED" && state !== "PENDING") r.decision = named<pb.Decision>(pb.Decision, state);
+        if (state !== "RELEASED" && state !== "PENDING") r.decision = enumValue<pb.Decision>(pb.Decision, state);
       };
       const work = client.do(event("e"), () => {
         if (state === "RELEASED") throw retryable("later");
       }).catch(() => undefined);
-      if (state === "PENDING") await pass(leaseMs);
+      if (state === "PENDING") await advanceTime(leaseMs);
       await work;
     }
-    await pass(afterMs);
+    await advanceTime(afterMs);
     fake.editClaim = (r) => { r.decision = pb.Decision.UNPROTECTED; };
     if (!reachable) fake.down();
     expect(await deliver(client)).toMatchObject({ ran: opens, end: opens ? { decision: "UNPROTECTED" } : { kind: "UNAVAILABLE" } });

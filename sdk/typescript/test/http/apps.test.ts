@@ -10,12 +10,13 @@ import { afterEach, describe, expect, inject, it, vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { socketClosed } from "../sockets.js";
-import { app, begin, closeAll, options, post, serve } from "./apps.js";
-import { Memory, signal } from "./memory.js";
+import { expressApp, startRequest, closeAll, middlewareOptions, post, serve } from "./apps.js";
+import { MemoryBackend, deferred } from "./memory.js";
 
+// Tests edge cases of the idempotency middleware in Express and Fastify apps.
 afterEach(closeAll);
 
-/** As the compression of Express does it: the head is made when the response begins, unless it was sent. */
+/** Imitates Express's compression middleware, which sets its headers when the response starts, unless they were sent. */
 const gzip: express.RequestHandler = (_req, res, next) => {
   const end: unknown = Reflect.get(res, "end");
   let zipped = false;
@@ -29,29 +30,37 @@ const gzip: express.RequestHandler = (_req, res, next) => {
     head();
     if (chunk !== undefined) parts.push(Buffer.from(chunk));
     const whole = zipped ? gzipSync(Buffer.concat(parts)) : Buffer.concat(parts);
-    return Reflect.apply(end as () => ServerResponse, res, [whole]) as ServerResponse; // casts: what it was
-  }) as typeof res.end; // cast: overloads that nobody here uses
+    return Reflect.apply(end as () => ServerResponse, res, [whole]) as ServerResponse; // casts: the original function
+  }) as typeof res.end; // cast: the other overloads are unused
   next();
 };
 
-describe("a response is the same, first and replayed", () => {
+describe("the first response and its replay are identical", () => {
   it.each<[string, express.RequestHandler, string]>([
-    ["with a transfer coding of its own", (_req, res) => { res.setHeader("Transfer-Encoding", "chunked").end("done"); }, "done"],
-    ["with trailers that it declares and does not send", (_req, res) => { res.setHeader("Trailer", "X-Sum").end("done"); }, "done"],
-    ["changed behind its end", (_req, res) => { res.end("done"); res.status(500).set("X-Late", "1").statusMessage = "Late"; }, "done"],
-    ["answered twice", (_req, res) => { res.send("done"); res.status(500).json({}); }, "done"],
+    [
+      "when the handler sets Transfer-Encoding", (_req, res) => { res.setHeader("Transfer-Encoding", "chunked").end("done"); },
+      "done",
+    ],
+    ["when it declares trailers and sends none", (_req, res) => { res.setHeader("Trailer", "X-Sum").end("done"); }, "done"],
+    [
+      "when it changes the response after ending it",
+      (_req, res) => { res.end("done"); res.status(500).set("X-Late", "1").statusMessage = "Late"; }, "done",
+    ],
+    ["when it responds twice", (_req, res) => { res.send("done"); res.status(500).json({}); }, "done"],
   ])("%s", async (_name, handler, text) => {
-    const url = await serve(app({}, handler));
+    const url = await serve(expressApp({}, handler));
     for (const replayed of [null, "true"]) {
       const got = await post(url);
       expect([got.status, got.text, got.headers.get("idempotent-replayed"), got.headers.has("x-late")]).toStrictEqual([200, text, replayed, false]);
     }
   });
 
-  it("compressed around the middleware", async () => {
-    const url = await serve(express().use(gzip, idempotent(options()), (_req, res) => { res.type("text").send("done"); }));
+  it("when compression wraps the middleware", async () => {
+    const url = await serve(
+      express().use(gzip, idempotent(middlewareOptions()), (_req, res) => { res.type("text").send("done"); }),
+    );
     for (const replayed of [null, "true"]) {
-      const { response } = begin(url);
+      const { response } = startRequest(url);
       const message = await response;
       const parts: Uint8Array[] = [];
       message.on("data", (part: Uint8Array) => parts.push(part));
@@ -60,16 +69,18 @@ describe("a response is the same, first and replayed", () => {
     }
   });
 
-  it.each([42, 150, 1000])("but not with status %i, which is none", async (status) => {
-    const backend = new Memory();
-    const url = await serve(app({ backend }, (_req, res) => { res.statusCode = status; res.end("done"); }).set("env", "test"));
-    expect([(await post(url)).status, backend.kept.size]).toStrictEqual([500, 0]);
+  it.each([42, 150, 1000])("except that the invalid status %i gives 500 and stores nothing", async (status) => {
+    const backend = new MemoryBackend();
+    const url = await serve(
+      expressApp({ backend }, (_req, res) => { res.statusCode = status; res.end("done"); }).set("env", "test"),
+    );
+    expect([(await post(url)).status, backend.records.size]).toStrictEqual([500, 0]);
   });
 });
 
-describe("a body", () => {
-  it("in chunks may be empty", async () => {
-    const url = await serve(app({}, express.text({ type: () => true }), (_req, res) => { res.send("done"); }));
+describe("a request body", () => {
+  it("may be chunked and empty", async () => {
+    const url = await serve(expressApp({}, express.text({ type: () => true }), (_req, res) => { res.send("done"); }));
     const socket = connect(Number(new URL(url).port), "127.0.0.1");
     socket.write("POST /orders HTTP/1.1\r\nHost: x\r\nIdempotency-Key: k1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n");
     let text = "";
@@ -77,11 +88,11 @@ describe("a body", () => {
     expect(text).toMatch(/^HTTP\/1.1 200 [^]*done$/);
   });
 
-  it("comes by HTTP/2", async () => {
-    const f = fastify({ http2: true });
-    await f.register(idempotency, options());
-    f.post("/orders", (request) => request.body);
-    const session = connectHttp2(await f.listen({ port: 0, host: "127.0.0.1" }));
+  it("is read and replayed over HTTP/2", async () => {
+    const server = fastify({ http2: true });
+    await server.register(idempotency, middlewareOptions());
+    server.post("/orders", (request) => request.body);
+    const session = connectHttp2(await server.listen({ port: 0, host: "127.0.0.1" }));
     for (const replayed of [undefined, "true"]) {
       const stream = session.request({ ":method": "POST", ":path": "/orders", "content-type": "application/json", "idempotency-key": "k1" });
       stream.end('{"a":1}');
@@ -91,42 +102,42 @@ describe("a body", () => {
       expect([headers[":status"], headers["idempotent-replayed"], text]).toStrictEqual([200, replayed, '{"a":1}']);
     }
     session.close();
-    await f.close();
+    await server.close();
   });
 });
 
-describe("a client that leaves before the handler has read the body", () => {
-  const backend = new Memory();
+describe("when a client disconnects before the handler reads the body", () => {
+  const backend = new MemoryBackend();
 
-  /** Runs the handler behind a step that waits until its first client is gone; returns the next try. */
-  async function leave(...handlers: express.RequestHandler[]): Promise<ReturnType<typeof post>> {
-    const over = signal();
+  /** Delays the handlers until the first client has disconnected, and returns the response to a retry. */
+  async function retryAfterDisconnect(...handlers: express.RequestHandler[]): Promise<ReturnType<typeof post>> {
+    const runEnded = deferred();
     let first = true;
-    const entered = signal();
+    const entered = deferred();
     const wait: express.RequestHandler = async (req, _res, next) => {
       if (first) {
         first = false;
-        entered.come();
+        entered.resolve();
         await socketClosed(req.socket);
       }
       next();
     };
-    const watched = { do: (...args: Parameters<Memory["do"]>) => backend.do(...args).finally(over.come) };
-    const url = await serve(app({ backend: watched }, wait, ...handlers).set("env", "test"));
-    const { leave: go } = begin(url);
-    await entered.came;
-    go();
-    await over.came;
+    const watched = { do: (...args: Parameters<MemoryBackend["do"]>) => backend.do(...args).finally(runEnded.resolve) };
+    const url = await serve(expressApp({ backend: watched }, wait, ...handlers).set("env", "test"));
+    const { disconnect } = startRequest(url);
+    await entered.promise;
+    disconnect();
+    await runEnded.promise;
     return post(url);
   }
 
   afterEach(() => {
-    backend.kept.clear();
-    backend.left.length = 0;
+    backend.records.clear();
+    backend.unknownOutcomes.length = 0;
   });
 
-  it("finds what became of it", async () => {
-    const got = await leave(async (req, res) => {
+  it("the handler still reads it, and a retry gets the replay", async () => {
+    const got = await retryAfterDisconnect(async (req, res) => {
       const parts: Buffer[] = [];
       for await (const part of req) parts.push(part as Buffer); // cast: no encoding was set
       res.send(`got ${Buffer.concat(parts).toString()}`);
@@ -134,79 +145,79 @@ describe("a client that leaves before the handler has read the body", () => {
     expect([got.text, got.headers.get("idempotent-replayed")]).toStrictEqual(["got x", "true"]);
   });
 
-  // Parsers look at the socket, and take nothing.
-  it("is not told for good that the body is missing", async () => {
-    const got = await leave(express.text({ type: () => true }), (req, res) => {
+  // Body parsers skip a request whose socket is closed.
+  it("a 400 caused by the skipped body is not stored", async () => {
+    const got = await retryAfterDisconnect(express.text({ type: () => true }), (req, res) => {
       const body: unknown = req.body;
       res.status(body === "x" ? 200 : 400).send("seen");
     });
     const readsAnyway = inject("versions")?.["express"]?.startsWith("4.17.") === true; // its parser ignores the socket
-    expect([got.status, got.text, backend.left.length]).toStrictEqual([200, "seen", readsAnyway ? 0 : 1]);
+    expect([got.status, got.text, backend.unknownOutcomes.length]).toStrictEqual([200, "seen", readsAnyway ? 0 : 1]);
   });
 
-  it("does not stop a file from being stored", async () => {
-    const got = await leave((_req, res) => { res.sendFile(import.meta.filename); });
-    expect([got.status, got.headers.get("idempotent-replayed"), backend.left.length]).toStrictEqual([200, "true", 0]);
+  it("a sendFile response is still stored", async () => {
+    const got = await retryAfterDisconnect((_req, res) => { res.sendFile(import.meta.filename); });
+    expect([got.status, got.headers.get("idempotent-replayed"), backend.unknownOutcomes.length]).toStrictEqual([200, "true", 0]);
   });
 
-  it("ends a run whose source had no end before", async () => {
-    const piped = signal();
-    const over = signal();
-    const lost = { do: (...args: Parameters<Memory["do"]>) => backend.do(...args).finally(over.come) };
-    const url = await serve(app({ backend: lost }, (_req, res) => {
+  it("a run whose source stream was destroyed ends with an unknown outcome", async () => {
+    const piped = deferred();
+    const runEnded = deferred();
+    const watched = { do: (...args: Parameters<MemoryBackend["do"]>) => backend.do(...args).finally(runEnded.resolve) };
+    const url = await serve(expressApp({ backend: watched }, (_req, res) => {
       const source = new Readable({ read: () => undefined });
-      source.once("close", piped.come).pipe(res);
+      source.once("close", piped.resolve).pipe(res);
       source.destroy();
     }));
-    const { leave: go } = begin(url);
-    await piped.came;
-    go();
-    await over.came;
-    expect(backend.left).toHaveLength(1);
+    const { disconnect } = startRequest(url);
+    await piped.promise;
+    disconnect();
+    await runEnded.promise;
+    expect(backend.unknownOutcomes).toHaveLength(1);
   });
 });
 
-it("what was answered around the middleware is not handled", async () => {
+it("the handler does not run if an outer middleware has already responded", async () => {
   const handler = vi.fn();
-  const answered = signal();
-  const over = signal();
-  const memory = new Memory();
+  const timeoutSent = deferred();
+  const runEnded = deferred();
+  const memory = new MemoryBackend();
   const backend = {
-    do: async (...args: Parameters<Memory["do"]>) => {
-      await answered.came;
-      return memory.do(...args).finally(over.come);
+    do: async (...args: Parameters<MemoryBackend["do"]>) => {
+      await timeoutSent.promise;
+      return memory.do(...args).finally(runEnded.resolve);
     },
   };
-  const limit: express.RequestHandler = (_req, res, next) => {
+  const timeout: express.RequestHandler = (_req, res, next) => {
     next();
-    setImmediate(() => { res.once("finish", answered.come).status(503).end("too slow"); });
+    setImmediate(() => { res.once("finish", timeoutSent.resolve).status(503).end("too slow"); });
   };
   const failed = vi.fn();
   // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express counts the arguments
   const fail: express.ErrorRequestHandler = (error, _req, _res, _next) => { failed(error); };
-  const url = await serve(express().use(limit, idempotent(options({ backend })), handler, fail));
+  const url = await serve(express().use(timeout, idempotent(middlewareOptions({ backend })), handler, fail));
   expect((await post(url)).text).toBe("too slow");
-  await over.came;
+  await runEnded.promise;
   await new Promise(setImmediate);
   expect([handler.mock.calls.length, failed.mock.calls.length]).toStrictEqual([0, 0]);
 });
 
-it("a refusal that cannot be sent is Fastify's error", async () => {
-  const f = fastify();
-  f.addHook("onRequest", (_request, reply, next) => {
+it("a problem response that cannot be sent goes to Fastify's error handler", async () => {
+  const server = fastify();
+  server.addHook("onRequest", (_request, reply, next) => {
     reply.header("X-Bad", "\u0100");
     next();
   });
-  f.setErrorHandler((error: Error, _request, reply) => reply.removeHeader("X-Bad").code(500).send(error.message));
-  await f.register(idempotency, options({ principal: () => "" }));
-  f.post("/orders", () => "done");
-  await f.ready();
-  const got = await post(await serve((req, res) => { f.routing(req, res); }), { headers: { "content-type": "text/plain" } });
+  server.setErrorHandler((error: Error, _request, reply) => reply.removeHeader("X-Bad").code(500).send(error.message));
+  await server.register(idempotency, middlewareOptions({ principal: () => "" }));
+  server.post("/orders", () => "done");
+  await server.ready();
+  const got = await post(await serve((req, res) => { server.routing(req, res); }), { headers: { "content-type": "text/plain" } });
   expect([got.status, got.text]).toStrictEqual([500, expect.stringContaining("Invalid character")]);
 });
 
-it("a connection serves on when a body was too large", async () => {
-  const url = await serve(app({ requestBytesMax: 3 }, (_req, res) => { res.send("done"); }));
+it("a connection serves the next request after a 413", async () => {
+  const url = await serve(expressApp({ requestBytesMax: 3 }, (_req, res) => { res.send("done"); }));
   const socket = connect(Number(new URL(url).port), "127.0.0.1");
   const head = "POST /orders HTTP/1.1\r\nHost: x\r\nIdempotency-Key: k1\r\nTransfer-Encoding: chunked\r\n\r\n";
   const large = "b".repeat(65_536);

@@ -1,4 +1,4 @@
-/** Apps over Node's server, and their clients. */
+/** Helpers that serve apps on Node's HTTP server and send requests to them. */
 
 import { Agent, type IncomingMessage, request as httpRequest, type RequestListener } from "node:http";
 import { Readable } from "node:stream";
@@ -6,7 +6,7 @@ import express from "express";
 import { vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import type { IdempotencyOptions } from "../../src/fetch.js";
-import { Memory } from "./memory.js";
+import { MemoryBackend } from "./memory.js";
 import { type Running, startHttp } from "../listen.js";
 
 const running: Running[] = [];
@@ -24,21 +24,21 @@ export async function serve(listener: RequestListener): Promise<string> {
   return server.url;
 }
 
-/** Gets what is logged. */
+/** Receives the middleware's warnings. */
 export const warn = vi.fn();
 const logger = { debug: () => undefined, warn };
 
-/** What tests need not say. */
-export function options<R>(change: Partial<IdempotencyOptions<R>> = {}): IdempotencyOptions<R> {
-  return { backend: new Memory(), consumer: "orders", principal: () => "acme", logger, ...change };
+/** Returns default middleware options, with overrides. */
+export function middlewareOptions<R>(overrides: Partial<IdempotencyOptions<R>> = {}): IdempotencyOptions<R> {
+  return { backend: new MemoryBackend(), consumer: "orders", principal: () => "acme", logger, ...overrides };
 }
 
-/** An app with a handler behind the middleware. */
-export function app(
-  change: Partial<IdempotencyOptions<express.Request>>,
+/** Creates an Express app whose handlers are behind the idempotency middleware. */
+export function expressApp(
+  overrides: Partial<IdempotencyOptions<express.Request>>,
   ...handlers: express.RequestHandler[]
 ): express.Express {
-  return express().disable("x-powered-by").use(idempotent(options(change)), ...handlers);
+  return express().disable("x-powered-by").use(idempotent(middlewareOptions(overrides)), ...handlers);
 }
 
 interface Post {
@@ -47,30 +47,30 @@ interface Post {
   readonly path?: string;
 }
 
-interface Answered {
+interface ReceivedResponse {
   readonly status: number;
   readonly text: string;
   readonly headers: Headers;
 }
 
 /** Posts a request with key "k1". */
-export async function post(url: string, { body = "x", headers = {}, path = "/orders" }: Post = {}): Promise<Answered> {
+export async function post(url: string, { body = "x", headers = {}, path = "/orders" }: Post = {}): Promise<ReceivedResponse> {
   const parts = typeof body === "string" ? undefined : Readable.toWeb(Readable.from(body.map((b) => Buffer.from(b))));
   const init = typeof body === "string" ? { body } : { body: parts as ReadableStream, duplex: "half" }; // cast: Node's stream is the web's
   const response = await fetch(url + path, { method: "POST", headers: { "Idempotency-Key": "k1", ...headers }, ...init });
   return { status: response.status, text: await response.text(), headers: response.headers };
 }
 
-/** Which problem it is. */
-export function slug(text: string): string {
+/** Returns the last part of a problem document's type, such as "key-reused". */
+export function problemSlug(text: string): string {
   return (JSON.parse(text) as { type: string }).type.replace(/.*#/, ""); // cast: a problem
 }
 
-/** Sends a request whose client can leave. */
-export function begin(url: string): { leave: () => void; response: Promise<IncomingMessage> } {
+/** Starts a request that the test can disconnect. */
+export function startRequest(url: string): { disconnect: () => void; response: Promise<IncomingMessage> } {
   const r = httpRequest(`${url}/orders`, { method: "POST", headers: { "Idempotency-Key": "k1" }, agent });
   const response = new Promise<IncomingMessage>((resolve) => r.once("response", resolve));
   r.on("error", () => undefined);
   r.end("x");
-  return { leave: () => { r.destroy(); }, response };
+  return { disconnect: () => { r.destroy(); }, response };
 }

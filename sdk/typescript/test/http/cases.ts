@@ -18,9 +18,9 @@ interface Want {
   readonly status?: number;
   readonly body?: string;
   readonly length?: number;
-  /** Idempotent-Replayed is "true"; otherwise it must not be there. */
+  /** Whether Idempotent-Replayed is "true". Otherwise it must be absent. */
   readonly replayed?: boolean;
-  /** Idempotency-Expires is in the future; otherwise it must not be there. */
+  /** Whether Idempotency-Expires is in the future. Otherwise it must be absent. */
   readonly expires?: boolean;
   readonly headers?: Readonly<Record<string, string>>;
   readonly absent?: readonly string[];
@@ -29,9 +29,9 @@ interface Want {
   readonly detail?: string;
   readonly base?: string;
   readonly error?: Readonly<Record<string, string>>;
-  /** A receiver's answer: the ID, and that it is not accepted. */
+  /** The delivery ID in a webhook receiver's problem document, which also reports that it is not accepted. */
   readonly delivery?: string;
-  /** The response breaks off. */
+  /** The response is truncated. */
   readonly cut?: boolean;
 }
 
@@ -49,14 +49,14 @@ interface Step {
   readonly sign?: Signing;
   readonly script?: Readonly<Record<string, unknown>>;
   readonly want?: Want;
-  /** Sends the request and goes on when its handler waits at its gate, and `first` has come. */
+  /** Starts a named request, and continues once its handler waits at its gate and the chunk `first` has arrived. */
   readonly begin?: string;
   readonly first?: string;
-  /** Opens the gate of what was begun, and waits for its response. */
+  /** Opens the gate of a started request, and checks its response. */
   readonly finish?: string;
-  /** Breaks off what was begun, and then opens its gate. */
+  /** Disconnects a started request, and then opens its gate. */
   readonly leave?: string;
-  /** Tags of servers that leave the step out, or that alone run it. */
+  /** Tags of the servers that skip the step, or of the only ones that run it. */
   readonly except?: readonly string[];
   readonly only?: readonly string[];
 }
@@ -70,7 +70,7 @@ export interface Case {
   readonly steps: readonly Step[];
 }
 
-const words = {
+const knownFields = {
   case: ["name", "across", "except", "steps"],
   step: [
     "at", "path", "method", "key", "account", "shop", "headers", "body", "chunked", "script", "want", "begin", "first",
@@ -82,21 +82,21 @@ const words = {
   ],
 } as const; // prettier-ignore
 
-/** Reads the file; a word that is not known here fails. */
+/** Loads the file, and fails on an unknown field. */
 function load(): { readonly problems: readonly Problem[]; readonly cases: readonly Case[] } {
   const file = JSON.parse(readFileSync(new URL("http.json", vectorsFolder), "utf8")) as {
     format: number; problems: Problem[]; cases: Case[];
-  }; // cast: its words are checked below
+  }; // cast: its fields are checked below
   if (file.format !== 1) throw new Error("http.json: not of format 1");
   const check = (value: object, known: readonly string[], where: string): void => {
-    const unknown = Object.keys(value).filter((word) => !known.includes(word));
-    if (unknown.length > 0) throw new Error(`http.json: ${where}: nobody runs ${unknown.join(", ")}`);
+    const unknown = Object.keys(value).filter((field) => !known.includes(field));
+    if (unknown.length > 0) throw new Error(`http.json: ${where}: unknown fields ${unknown.join(", ")}`);
   };
   for (const c of file.cases) {
-    check(c, words.case, c.name);
+    check(c, knownFields.case, c.name);
     for (const step of c.steps) {
-      check(step, words.step, c.name);
-      check(step.want ?? {}, words.want, c.name);
+      check(step, knownFields.step, c.name);
+      check(step.want ?? {}, knownFields.want, c.name);
     }
   }
   return file;
@@ -104,23 +104,23 @@ function load(): { readonly problems: readonly Problem[]; readonly cases: readon
 
 export const { problems, cases } = load();
 
-/** A server, and the word for it in the cases. */
+/** A server under test, and its name in the cases. */
 export interface Subject {
   readonly name: string;
   readonly url: string;
 }
 
-interface Got {
+interface Received {
   readonly status: number;
   readonly headers: IncomingMessage["headersDistinct"];
   readonly body: string;
   readonly whole: boolean;
 }
 
-interface Begun {
+interface StartedRequest {
   readonly subject: Subject;
   readonly gate: string;
-  readonly got: Promise<Got>;
+  readonly got: Promise<Received>;
   leave(): void;
 }
 
@@ -141,22 +141,22 @@ export function tagged(names: readonly string[], tags: readonly string[] = []): 
 
 const agent = new Agent({ keepAlive: true });
 
-/** Closes what is kept open. */
-export function close(): void {
+/** Closes the keep-alive connections. */
+export function closeConnections(): void {
   agent.destroy();
 }
 
-/** Runs one case; `here` and `there` are one server unless it is across. */
-export async function run(c: Case, here: Subject, there: Subject): Promise<void> {
+/** Runs one case. `here` and `there` are the same server, unless the case is `across` two. */
+export async function runCase(c: Case, here: Subject, there: Subject): Promise<void> {
   const unique = `${here.name}-${there.name}-${String(cases.indexOf(c))}`;
-  const begun = new Map<string, Begun>();
+  const inFlight = new Map<string, StartedRequest>();
   for (const [i, step] of c.steps.entries()) {
     const subject = step.at === "other" ? there : here;
     const involved = c.across === true ? [here.name, there.name] : [here.name];
     if (tagged(involved, step.except)) continue;
     if (step.only !== undefined && !tagged([subject.name], step.only)) continue;
     const where = `${here.name} to ${there.name}: ${c.name}, step ${String(i)}`;
-    await one(await signed(step, unique), subject, unique, begun, where);
+    await runStep(await signed(step, unique), subject, unique, inFlight, where);
   }
 }
 
@@ -167,8 +167,10 @@ async function signed(template: Step, id: string): Promise<Step> {
   return { ...step, headers: await signatureHeaders(template.sign, id, body), body: template.sign.tamper ? `${body} ` : body };
 }
 
-async function one(step: Step, subject: Subject, unique: string, begun: Map<string, Begun>, where: string): Promise<void> {
-  const ended = begun.get(step.finish ?? step.leave ?? "");
+async function runStep(
+  step: Step, subject: Subject, unique: string, inFlight: Map<string, StartedRequest>, where: string,
+): Promise<void> {
+  const ended = inFlight.get(step.finish ?? step.leave ?? "");
   if (step.leave !== undefined && ended !== undefined) {
     ended.leave();
     await ended.got;
@@ -177,21 +179,23 @@ async function one(step: Step, subject: Subject, unique: string, begun: Map<stri
   }
   if (step.finish !== undefined && ended !== undefined) {
     await control(ended.subject, "open", ended.gate);
-    judge(step.want ?? {}, await ended.got, where);
+    checkResponse(step.want ?? {}, await ended.got, where);
     return;
   }
   if (step.begin === undefined) {
-    judge(step.want ?? {}, await send(step, subject, unique).got, where);
+    checkResponse(step.want ?? {}, await send(step, subject, unique).got, where);
     return;
   }
   const gate = `${unique}-${step.begin}`;
   const started = send({ ...step, script: { ...step.script, gate } }, subject, unique);
-  begun.set(step.begin, { subject, gate, ...started });
+  inFlight.set(step.begin, { subject, gate, ...started });
   await control(subject, "entered", gate);
   if (step.first !== undefined) expect(await started.first, where).toBe(step.first);
 }
 
-function send(step: Step, subject: Subject, unique: string): { got: Promise<Got>; first: Promise<string>; leave: () => void } {
+function send(
+  step: Step, subject: Subject, unique: string,
+): { got: Promise<Received>; first: Promise<string>; leave: () => void } {
   const { account = "acme", key = "k1", body = "", method = "POST" } = step;
   const headers: Record<string, string | string[]> = { "Content-Type": "text/plain", ...step.headers };
   if (account !== "") headers["X-Account"] = `${unique}-${account}`;
@@ -202,15 +206,15 @@ function send(step: Step, subject: Subject, unique: string): { got: Promise<Got>
   else headers["Content-Length"] = String(Buffer.byteLength(body));
   const url = new URL(subject.url);
   const r = request({ host: url.hostname, port: url.port, path: step.path, method, headers, agent });
-  let told: (text: string) => void = () => undefined;
-  const first = new Promise<string>((resolve) => { told = resolve; });
-  const got = new Promise<Got>((resolve) => {
+  let resolveFirst: (text: string) => void = () => undefined;
+  const first = new Promise<string>((resolve) => { resolveFirst = resolve; });
+  const got = new Promise<Received>((resolve) => {
     r.once("error", (error) => { resolve({ status: 0, headers: {}, body: error.message, whole: false }); });
     r.once("response", (message) => {
       const parts: Buffer[] = [];
       message.on("data", (part: Buffer) => {
         parts.push(part);
-        told(part.toString());
+        resolveFirst(part.toString());
       });
       message.once("error", () => undefined).once("close", () => {
         const bytes = Buffer.concat(parts);
@@ -232,14 +236,14 @@ async function control(subject: Subject, what: "entered" | "open", gate: string)
   await response.arrayBuffer();
 }
 
-function judge(want: Want, got: Got, where: string): void {
+function checkResponse(want: Want, got: Received, where: string): void {
   if (want.cut === true) {
-    expect(got.whole, `${where}: the client takes it for whole`).toBe(false);
+    expect(got.whole, `${where}: the response should be truncated`).toBe(false);
     return;
   }
-  expect(got.whole, `${where}: broke off: ${got.body}`).toBe(true);
+  expect(got.whole, `${where}: the response was truncated: ${got.body}`).toBe(true);
   const header = (name: string): string | undefined => got.headers[name]?.join(", ");
-  if (want.problem !== undefined) judgeProblem(want, got, header, where);
+  if (want.problem !== undefined) checkProblem(want, got, header, where);
   else expect(got.status, `${where}: ${got.body}`).toBe(want.status);
   if (want.body !== undefined) expect(got.body, where).toBe(want.body);
   if (want.length !== undefined) expect(got.body.length, where).toBe(want.length);
@@ -257,7 +261,7 @@ function judge(want: Want, got: Got, where: string): void {
 
 const page = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#";
 
-function judgeProblem(want: Want, got: Got, header: (name: string) => string | undefined, where: string): void {
+function checkProblem(want: Want, got: Received, header: (name: string) => string | undefined, where: string): void {
   const p = problems.find(({ slug }) => slug === want.problem);
   if (p === undefined) throw new Error(`${where}: no problem ${String(want.problem)}`);
   const status = want.problem_status ?? p.status;

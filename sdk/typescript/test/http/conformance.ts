@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, it, vi } from "vitest";
 import { type Client, createClient } from "../../src/client.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
-import { cases, close, run, type Subject, tagged } from "./cases.js";
+import { cases, closeConnections, runCase, type Subject, tagged } from "./cases.js";
 import { type Running, startHttp } from "../listen.js";
 import { startGo, startProxy } from "./processes.js";
 import { frameworks } from "./servers.js";
@@ -16,10 +16,10 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
   let client: Client;
 
   beforeAll(async () => {
-    // The server below reports streams that break off, as some are told to here.
+    // Hono's server logs truncated streams, which some cases cause on purpose.
     const report = console.error;
-    vi.spyOn(console, "error").mockImplementation((...what: readonly unknown[]) => {
-      if (!(what[0] instanceof Error && what[0].message === "the response could not be stored")) report(...what);
+    vi.spyOn(console, "error").mockImplementation((...args: readonly unknown[]) => {
+      if (!(args[0] instanceof Error && args[0].message === "the response could not be stored")) report(...args);
     });
     dev = await startDev();
     client = createClient({ url: dev.url, apiKey: dev.apiKey });
@@ -32,7 +32,7 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
 
   afterAll(async () => {
     vi.restoreAllMocks();
-    close();
+    closeConnections();
     for (const server of servers.values()) await server.close();
     await client.close();
     await dev.stop();
@@ -44,10 +44,10 @@ export function conformanceTests(names: readonly string[]): (name: string) => Su
     return { name, url };
   }
 
-  // Every server answers alike, whatever its language and framework.
+  // Every server must respond identically, whatever its language and framework.
   describe.each(names)("%s", { concurrent: true }, (name) => {
     it.each(cases.filter((c) => c.across !== true && !tagged([name], c.except)))("$name", async (c) => {
-      await run(c, subject(name), subject(name));
+      await runCase(c, subject(name), subject(name));
     });
   });
 

@@ -19,9 +19,10 @@ import { afterAll, afterEach, describe, expect, it, onTestFinished } from "vites
 import { idempotency } from "../../src/fastify.js";
 import { type Backend, idempotent, transactional } from "../../src/hono.js";
 import { waitUntil } from "../time.js";
-import { app, closeAll, options, post, serve } from "./apps.js";
-import { Memory, signal } from "./memory.js";
+import { expressApp, closeAll, middlewareOptions, post, serve } from "./apps.js";
+import { MemoryBackend, deferred } from "./memory.js";
 
+// A client that disconnects or stalls must not stop the middleware from storing the response for its retry.
 const directory = mkdtempSync(join(tmpdir(), "warifu-"));
 const small = join(directory, "small.txt");
 const large = join(directory, "large.txt");
@@ -33,32 +34,35 @@ afterEach(closeAll);
 
 type Stack = (o: { backend: Backend; slowClientTimeoutMs: number }, effect: () => Promise<void>) =>
   RequestListener | Promise<RequestListener>;
-type Client = "leaves early" | "resets early" | "leaves midway" | "stalls";
+type ClientBehavior = "leaves early" | "resets early" | "leaves midway" | "stalls";
 
-const pass: express.RequestHandler = (_req, _res, next) => { next(); };
+const passThrough: express.RequestHandler = (_req, _res, next) => { next(); };
 const onFinished = createRequire(import.meta.url)("on-finished") as (res: unknown, listener: () => void) => void; // cast: it has no types
 const accessLog: express.RequestHandler = (_req, res, next) => { onFinished(res, () => undefined); next(); };
 const gzip = compression({ level: 0 });
 
-const inExpress = (respond: (res: express.Response) => unknown, outer = pass, inner = pass): Stack => (o, effect) =>
-  express().set("env", "test").use(outer, app(o, inner, (_req, res, next) => {
+const inExpress = (respond: (res: express.Response) => unknown, outer = passThrough, inner = passThrough): Stack => (o, effect) =>
+  express().set("env", "test").use(outer, expressApp(o, inner, (_req, res, next) => {
     Promise.resolve(effect()).then(() => respond(res.type("text"))).catch(next); // Express 4 ignores a returned promise
   }));
 
 const inFastify = (body: () => unknown): Stack => async (o, effect) => {
   const server = fastify();
-  await server.register(idempotency, options(o));
+  await server.register(idempotency, middlewareOptions(o));
   await server.post("/orders", () => effect().then(body)).ready();
   return (req, res) => { server.routing(req, res); };
 };
 
 const inHono = (respond: (c: Parameters<typeof streamSSE>[0]) => Response): Stack => (o, effect) => {
-  const hono = new Hono().use(idempotent(options(o))).post("/orders", async (c) => { await effect(); return respond(c); });
+  const hono = new Hono().use(idempotent(middlewareOptions(o))).post("/orders", async (c) => {
+    await effect();
+    return respond(c);
+  });
   const listener = getRequestListener(hono.fetch);
   return (req, res) => void listener(req, res);
 };
 
-function web(source: Readable): ReadableStream<Uint8Array> {
+function toWebStream(source: Readable): ReadableStream<Uint8Array> {
   const parts: AsyncIterator<Uint8Array> = source[Symbol.asyncIterator]();
   return new ReadableStream({
     pull: async (out) => {
@@ -71,18 +75,20 @@ function web(source: Readable): ReadableStream<Uint8Array> {
 }
 
 /** Sends one request and waits until its run has ended. */
-async function attempt(stack: Stack, client: Client, slowClientTimeoutMs = 600_000): Promise<{ url: string; backend: Memory }> {
-  const backend = new Memory();
-  const [started, gone] = [signal(), signal()];
+async function sendAndDisconnect(
+  stack: Stack, client: ClientBehavior, slowClientTimeoutMs = 600_000,
+): Promise<{ url: string; backend: MemoryBackend }> {
+  const backend = new MemoryBackend();
+  const [started, socketClosed] = [deferred(), deferred()];
   const listener = await stack({ backend, slowClientTimeoutMs }, async () => {
-    started.come();
-    if (client.endsWith("early")) await gone.came;
+    started.resolve();
+    if (client.endsWith("early")) await socketClosed.promise;
   });
-  const url = await serve((req, res) => { req.socket.once("close", gone.come); listener(req, res); });
+  const url = await serve((req, res) => { req.socket.once("close", socketClosed.resolve); listener(req, res); });
   const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => undefined);
   onTestFinished(() => { socket.destroy(); });
   socket.write("POST /orders HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\nIdempotency-Key: k1\r\nContent-Length: 0\r\n\r\n");
-  await started.came;
+  await started.promise;
   if (client === "leaves midway") await once(socket, "data");
   if (client === "resets early") socket.resetAndDestroy();
   else if (client !== "stalls") socket.destroy();
@@ -90,7 +96,7 @@ async function attempt(stack: Stack, client: Client, slowClientTimeoutMs = 600_0
   return { url, backend };
 }
 
-async function replay(url: string): ReturnType<typeof post> {
+async function expectReplay(url: string): ReturnType<typeof post> {
   const got = await post(url, { body: "" });
   expect([got.status, got.headers.get("idempotent-replayed")]).toStrictEqual([200, "true"]);
   return got;
@@ -99,10 +105,10 @@ async function replay(url: string): ReturnType<typeof post> {
 const streams: [string, (source: () => Readable) => Stack][] = [
   ["Express pipeline", (source) => inExpress((res) => pipeline(source(), res))],
   ["Express with outer compression", (source) => inExpress((res) => pipeline(source(), res), gzip)],
-  ["Express with inner compression", (source) => inExpress((res) => pipeline(source(), res), pass, gzip)],
+  ["Express with inner compression", (source) => inExpress((res) => pipeline(source(), res), passThrough, gzip)],
   ["Fastify stream", (source) => inFastify(source)],
-  ["Fastify web stream", (source) => inFastify(() => web(source()))],
-  ["Hono", (source) => inHono(() => new Response(web(source())))],
+  ["Fastify web stream", (source) => inFastify(() => toWebStream(source()))],
+  ["Hono", (source) => inHono(() => new Response(toWebStream(source())))],
 ];
 
 describe.each<readonly [string, (file: string) => Stack]>([
@@ -110,24 +116,24 @@ describe.each<readonly [string, (file: string) => Stack]>([
   ["download behind an access log", (file) => inExpress((res) => { res.download(file); }, accessLog)],
   ...streams.map(([name, stack]) => [name, (file: string) => stack(() => createReadStream(file))] as const),
 ])("%s", (_, stack) => {
-  it.each<Client>(["leaves early", "resets early"])("replays a small file if the client %s", async (client) => {
-    expect((await replay((await attempt(stack(small), client)).url)).text).toBe("receipt");
+  it.each<ClientBehavior>(["leaves early", "resets early"])("replays a small file if the client %s", async (client) => {
+    expect((await expectReplay((await sendAndDisconnect(stack(small), client)).url)).text).toBe("receipt");
   });
 
-  it.each<Client>(["leaves early", "leaves midway"])("finishes a large file if the client %s", async (client) => {
-    const { backend } = await attempt(stack(large), client);
-    expect(Number([...backend.kept.values()][0]?.stored.metadata["http-length"])).toBeGreaterThanOrEqual(largeBytes);
+  it.each<ClientBehavior>(["leaves early", "leaves midway"])("finishes a large file if the client %s", async (client) => {
+    const { backend } = await sendAndDisconnect(stack(large), client);
+    expect(Number([...backend.records.values()][0]?.stored.metadata["http-length"])).toBeGreaterThanOrEqual(largeBytes);
   });
 
   it("completes if the client stalls", async () => {
-    await replay((await attempt(stack(large), "stalls", 200)).url);
+    await expectReplay((await sendAndDisconnect(stack(large), "stalls", 200)).url);
   });
 });
 
-describe.each<Client>(["leaves early", "leaves midway"])("if the client %s", (client) => {
+describe.each<ClientBehavior>(["leaves early", "leaves midway"])("if the client %s", (client) => {
   it.each(streams)("%s stops an endless source that never waits", async (_, stack) => {
     const source = new Readable({ read() { this.push(randomBytes(16 << 10)); } });
-    await replay((await attempt(stack(() => source), client, 25)).url);
+    await expectReplay((await sendAndDisconnect(stack(() => source), client, 25)).url);
     await waitUntil(() => source.destroyed);
   });
 
@@ -139,47 +145,49 @@ describe.each<Client>(["leaves early", "leaves midway"])("if the client %s", (cl
       await aborted.then(stop);
     }))],
   ])("%s ends idle server-sent events and replays no partial body", async (_, stack) => {
-    const stopped = signal();
-    const got = await replay((await attempt(stack(stopped.come), client, 25)).url);
+    const stopped = deferred();
+    const got = await expectReplay((await sendAndDisconnect(stack(stopped.resolve), client, 25)).url);
     expect([got.text, got.headers.get("idempotent-body-omitted")]).toStrictEqual(["", "TOO_LARGE"]);
-    await stopped.came;
+    await stopped.promise;
   });
 });
 
 it("stores the empty response of a Fastify handler that returns nothing", async () => {
-  await replay((await attempt(inFastify(() => undefined), "leaves early")).url);
+  await expectReplay((await sendAndDisconnect(inFastify(() => undefined), "leaves early")).url);
 });
 
 it("stores nothing if the handler fails midway after a disconnect", async () => {
-  const { backend } = await attempt(inExpress((res) => { res.write("half"); throw new Error("boom"); }), "leaves early");
-  expect([backend.left.length, backend.kept.size]).toStrictEqual([1, 0]);
+  const { backend } = await sendAndDisconnect(
+    inExpress((res) => { res.write("half"); throw new Error("boom"); }), "leaves early",
+  );
+  expect([backend.unknownOutcomes.length, backend.records.size]).toStrictEqual([1, 0]);
 });
 
 it("rolls back the transaction of a stream that it stops", async () => {
   const events = inExpress((res) => res.type("text/event-stream").write("data: 1\n\n"));
-  const { backend } = await attempt((o, effect) => events({
+  const { backend } = await sendAndDisconnect((o, effect) => events({
     ...o,
     backend: transactional({ apply: (event, run) => o.backend.do(event, (_grant, lease) => run("tx", lease)) }),
   }, effect), "leaves early", 25);
-  expect([backend.left.length, backend.kept.size]).toStrictEqual([1, 0]);
+  expect([backend.unknownOutcomes.length, backend.records.size]).toStrictEqual([1, 0]);
 });
 
 it.each(["early", "midway"])("finishes a Fastify stream if an HTTP/2 client leaves %s", async (when) => {
-  const backend = new Memory();
-  const [started, gone] = [signal(), signal()];
+  const backend = new MemoryBackend();
+  const [started, socketClosed] = [deferred(), deferred()];
   const server = fastify({ http2: true });
   onTestFinished(() => server.close());
-  await server.register(idempotency, options({ backend }));
+  await server.register(idempotency, middlewareOptions({ backend }));
   server.post("/", async (request) => {
-    request.raw.stream.once("close", gone.come);
-    started.come();
-    if (when === "early") await gone.came;
+    request.raw.stream.once("close", socketClosed.resolve);
+    started.resolve();
+    if (when === "early") await socketClosed.promise;
     return createReadStream(large);
   });
   const session = connectHttp2(await server.listen({ host: "127.0.0.1", port: 0 }));
   const request = session.request({ ":method": "POST", "idempotency-key": "k1" }).on("error", () => undefined).end();
-  await (when === "early" ? started.came : once(request, "data"));
+  await (when === "early" ? started.promise : once(request, "data"));
   session.destroy();
   await waitUntil(() => backend.running.size === 0);
-  expect([...backend.kept.values()][0]?.stored.metadata["http-length"]).toBe(String(largeBytes));
+  expect([...backend.records.values()][0]?.stored.metadata["http-length"]).toBe(String(largeBytes));
 });

@@ -1,4 +1,4 @@
-/** What handlers throw in order to respond, in a production build of SvelteKit and with other frameworks' routers. */
+/** Tests handlers that respond by throwing, in a production build of SvelteKit and with other frameworks' routers. */
 
 import { execFile } from "node:child_process";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { idempotent as honoIdempotent } from "../../src/hono.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { installFixture } from "../install.js";
 import { soak } from "../soak.js";
-import { options } from "./apps.js";
+import { middlewareOptions } from "./apps.js";
 
 type Handler = (request: Request) => Promise<Response>;
 interface Framework {
@@ -34,7 +34,9 @@ function setup() {
   const backend = createMemoryServer().client();
   onTestFinished(() => backend.close());
   const settings = { backend, retryRedirects: ["/login"] };
-  return { settings, effect: vi.fn(), idempotent: (handler: Handler) => idempotent(options<Request>(settings), handler) };
+  return {
+    settings, effect: vi.fn(), idempotent: (handler: Handler) => idempotent(middlewareOptions<Request>(settings), handler),
+  };
 }
 
 function post(path = "/pay", headers = {}, form = "a=1"): Request {
@@ -129,7 +131,7 @@ it("TanStack's notFound() is a stored 404", async () => {
 
 it("the Hono middleware stores an HTTPException", async () => {
   const handler = vi.fn(() => { throw hono.values["message"]!(); });
-  const app = new Hono().use(honoIdempotent(options(setup().settings))).post("*", handler);
+  const app = new Hono().use(honoIdempotent(middlewareOptions(setup().settings))).post("*", handler);
   for (let i = 0; i < 2; i++) expect(await content(app.fetch(post()))).toMatchObject({ status: 402, body: "declined" });
   expect(handler).toHaveBeenCalledOnce();
 });

@@ -16,7 +16,7 @@ afterEach(async () => {
 const secret = Buffer.alloc(32, 1);
 const checks = { issuer: "login", audience: "orders" };
 const claims = { iss: "login", aud: "orders", sub: "ann", email: "ann@shop.test", exp: 2 ** 33 };
-const ann = "jwt\nlogin\nann";
+const annPrincipal = "jwt\nlogin\nann";
 const ecPair = () => generateKeyPairSync("ec", { namedCurve: "P-256" });
 const pairs = { ES256: ecPair(), RS256: generateKeyPairSync("rsa", { modulusLength: 2048 }), EdDSA: generateKeyPairSync("ed25519") };
 const publicKeys = Object.values(pairs).map(({ publicKey }) => publicKey.export({ type: "spki", format: "pem" }).toString());
@@ -28,9 +28,9 @@ function sign(change: object = {}, key: KeyObject | Uint8Array = secret, alg = "
 
 const bearer = (token: string) => ({ headers: { authorization: `bearer ${token}` } });
 
-it.each(Object.entries(pairs))("finds the %s key among several", async (alg, { privateKey }) => {
+it.each(Object.entries(pairs))("verifies a %s token against the matching key among several", async (alg, { privateKey }) => {
   const request = bearer(await sign({}, privateKey, alg));
-  expect(await jwtPrincipal({ ...checks, publicKeys })(request)).toBe(ann);
+  expect(await jwtPrincipal({ ...checks, publicKeys })(request)).toBe(annPrincipal);
   await expect(jwtPrincipal({ ...checks, publicKeys, algorithms: ["PS512"] })(request)).rejects.toThrow(InvalidTokenError);
 });
 
@@ -75,7 +75,7 @@ it.each([undefined, "", 2 ** 53, 1.5, true, {}])("a valid token with the subject
   await expect(bySecret(bearer(await sign({ sub })))).rejects.toHaveProperty("name", "Error");
 });
 
-it("follows a key rotation, limits downloads and survives an outage", async () => {
+it("with a JWKS URL, picks up rotated keys, limits downloads and uses cached keys during an outage", async () => {
   vi.useFakeTimers({ toFake: ["Date"] });
   const all = [ecPair(), ecPair(), ecPair()];
   const provider = { status: 200, published: 1, downloads: 0 };
@@ -87,17 +87,17 @@ it("follows a key rotation, limits downloads and survives an outage", async () =
   const principal = jwtPrincipal({ ...checks, jwksUrl });
   const withKey = async (i: number, kid = String(i)) => principal(bearer(await sign({}, all[i]!.privateKey, "ES256", kid)));
 
-  expect(await Promise.all([withKey(0), withKey(0)])).toEqual([ann, ann]);
+  expect(await Promise.all([withKey(0), withKey(0)])).toEqual([annPrincipal, annPrincipal]);
   await expect(withKey(1)).rejects.toThrow(InvalidTokenError);
   expect(provider.downloads).toBe(1);
 
   provider.published = 2;
   vi.advanceTimersByTime(5000);
-  expect([await withKey(1), await withKey(1, "")]).toEqual([ann, ann]);
+  expect([await withKey(1), await withKey(1, "")]).toEqual([annPrincipal, annPrincipal]);
 
   provider.status = 500;
   vi.advanceTimersByTime(11 * 60_000);
-  expect(await withKey(1)).toBe(ann);
+  expect(await withKey(1)).toBe(annPrincipal);
   await expect(withKey(2)).rejects.toThrow(PrincipalUnavailableError);
   expect(provider.downloads).toBe(3);
   vi.advanceTimersByTime(60 * 60_000);
@@ -105,7 +105,7 @@ it("follows a key rotation, limits downloads and survives an outage", async () =
 
   Object.assign(provider, { status: 200, published: 1 });
   vi.advanceTimersByTime(5000);
-  expect(await withKey(0)).toBe(ann);
+  expect(await withKey(0)).toBe(annPrincipal);
   await expect(withKey(1)).rejects.toThrow(InvalidTokenError);
 });
 

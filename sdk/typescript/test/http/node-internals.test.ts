@@ -5,7 +5,7 @@ import { afterEach, expect, it, vi } from "vitest";
 import { idempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { installedOnFinished } from "../../src/http/node-internals.js";
-import { options } from "./apps.js";
+import { middlewareOptions } from "./apps.js";
 
 const require = createRequire(import.meta.url);
 
@@ -13,10 +13,10 @@ afterEach(() => vi.restoreAllMocks());
 
 it("Express and Fastify refuse to start if a stream does not report that its data has arrived", async () => {
   const push = vi.spyOn(Readable.prototype, "push").mockReturnValue(false);
-  expect(() => idempotent(options())).toThrow("_readableState");
-  await expect(Fastify().register(idempotency, options())).rejects.toThrow("_readableState");
+  expect(() => idempotent(middlewareOptions())).toThrow("_readableState");
+  await expect(Fastify().register(idempotency, middlewareOptions())).rejects.toThrow("_readableState");
   push.mockRestore();
-  expect(idempotent(options())).toBeTypeOf("function");
+  expect(idempotent(middlewareOptions())).toBeTypeOf("function");
 });
 
 it("Express refuses to start if its on-finished package ignores the queue", () => {
@@ -25,7 +25,7 @@ it("Express refuses to start if its on-finished package ignores the queue", () =
   expect(loaded.exports).toBe(real);
   loaded.exports = () => undefined;
   try {
-    expect(() => idempotent(options())).toThrow("on-finished");
+    expect(() => idempotent(middlewareOptions())).toThrow("on-finished");
   } finally {
     loaded.exports = real;
   }

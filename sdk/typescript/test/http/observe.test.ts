@@ -9,6 +9,7 @@ import { createMemoryServer } from "../../src/testing.js";
 import { createReceiver, githubWebhook } from "../../src/webhook.js";
 import { startHttp } from "../listen.js";
 
+// In observe mode every handler runs, and the client only reports what it would have decided.
 const consumer = "orders";
 const keyed = { "Idempotency-Key": "k", Account: "acme" };
 
@@ -32,7 +33,7 @@ function post(url: string, headers: Record<string, string>, ...chunks: string[])
 const echo = async (request: Request) => new Response(await request.text(), { status: 201 });
 const principal = (request: Request) => request.headers.get("Account") ?? "";
 
-test("observed responses replay after the switch", async () => {
+test("responses recorded in observe mode replay once the client enforces", async () => {
   const { client, enforcing, stats } = setup();
   const send = async (backend: Client, body: string) => {
     const request = post("http://service/orders", { ...keyed, "Content-Type": "application/x-www-form-urlencoded" }, body);
@@ -46,7 +47,7 @@ test("observed responses replay after the switch", async () => {
   expect(await send(enforcing, "b=2&a=1")).toBe("a=1&b=2");
 });
 
-test("no request is refused", async () => {
+test("requests that enforcement would reject still reach the handler, and count as unusable", async () => {
   const { client, stats } = setup();
   const fingerprint = { scheme: "s", content: () => Promise.reject(new Error("no content")) };
   const handler = idempotent({ backend: client, consumer, principal, fingerprint, requestBytesMax: 10, previous: { trailingSlash: "append" } }, echo);

@@ -122,23 +122,23 @@ function slackReceiver(effect: () => string): Promise<string> {
   return urlOf(startHttp(express().use((request, response) => receiver.node(request, response))));
 }
 
-function slackProxy(refusal: number, ...settings: string[]) {
+function slackProxy(rejectStatus: number, ...settings: string[]) {
   return (effect: () => string) => startProxy(express().use(express.raw({ type: () => true }), (request, response) => {
     try {
       verifySlack((name) => request.get(name), request.body as Buffer); // express.raw sets it
       response.send(effect());
     } catch {
-      response.sendStatus(refusal);
+      response.sendStatus(rejectStatus);
     }
   }), ...settings);
 }
 
-// Bolt's receivers answer a forgery with 401. A service that does not catch Bolt's error answers with 500.
+// Bolt's receivers respond to a forgery with 401. A service that does not catch Bolt's error responds with 500.
 it.each([
   ["receiver", slackReceiver, 403],
   ["proxy", slackProxy(401), 401],
   ["proxy that releases server errors", slackProxy(500, "server_errors: release"), 500],
-])("the %s runs Slack's events once", async (_name, start, refusal) => {
+])("the %s runs Slack's events once", async (_name, start, rejectStatus) => {
   let [effects, age] = [0, 0];
   const url = await start(() => `effect ${++effects}`);
   const send = (type: string, body: string, key = secret, headers = {}) => {
@@ -148,8 +148,8 @@ it.each([
     return post(`${url}/slack/events`, body, { ...signed, ...headers });
   };
   const [json, command] = ["application/json", "command=%2Fhelp"];
-  const [event, forgery] = [`{"event_id":"Ev${refusal}"}`, `{"event_id":"Ev${refusal}","forged":1}`];
-  expect([await send(json, forgery, "wrong"), await send(form, command, "wrong")]).toEqual([refusal, refusal]);
+  const [event, forgery] = [`{"event_id":"Ev${rejectStatus}"}`, `{"event_id":"Ev${rejectStatus}","forged":1}`];
+  expect([await send(json, forgery, "wrong"), await send(form, command, "wrong")]).toEqual([rejectStatus, rejectStatus]);
   expect([await send(json, event), await send(json, event, secret, { "X-Slack-Retry-Num": "1" })]).toEqual(["effect 1", "effect 1"]);
   expect(await send(json, '{"type":"url_verification","challenge":"c"}')).toBe("effect 2");
   expect([await send(form, command), await send(form, command)]).toEqual(["effect 3", "effect 4"]);

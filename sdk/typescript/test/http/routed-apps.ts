@@ -14,11 +14,11 @@ import { idempotent as fetchIdempotent, type HeaderSource, type IdempotencyOptio
 import { idempotent as honoIdempotent } from "../../src/hono.js";
 
 export type Options = IdempotencyOptions<HeaderSource>;
-export interface Answer {
+export interface HandlerResponse {
   readonly status: number;
   readonly headers?: Record<string, string>;
 }
-type Handle = () => Answer | Promise<Answer>;
+type Handle = () => HandlerResponse | Promise<HandlerResponse>;
 
 /** Allows `origin` with credentials, and exposes X-Order. `mounted` is relative to the idempotency middleware. */
 interface Cors {

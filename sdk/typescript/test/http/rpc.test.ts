@@ -9,7 +9,7 @@ import { requestDigest } from "../../src/http/fingerprint.js";
 import { protobufContent } from "../../src/protobuf.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { loadVectors } from "../vectors.js";
-import { closeAll, options, serve } from "./apps.js";
+import { closeAll, middlewareOptions, serve } from "./apps.js";
 import { type Options, routedApps } from "./routed-apps.js";
 
 afterAll(closeAll);
@@ -18,9 +18,9 @@ const types = ["application/grpc", "application/grpc-web+proto", "application/co
 
 it.each(types)("refuses %s, unless the call has no key and needs none", async (type) => {
   const handler = vi.fn(() => new Response());
-  const guarded = idempotent(options({ optional: true }), handler);
+  const wrapped = idempotent(middlewareOptions({ optional: true }), handler);
   const send = (headers: Record<string, string>) =>
-    guarded(new Request("http://api.example/s.S/Pay", { method: "POST", headers: { ...headers, "Content-Type": type } }));
+    wrapped(new Request("http://api.example/s.S/Pay", { method: "POST", headers: { ...headers, "Content-Type": type } }));
   const refused = await send({ "Idempotency-Key": "k1" });
   expect(refused.status).toBe(415);
   expect(await refused.text()).toContain("rpc-unsupported");
@@ -39,9 +39,9 @@ const { cases } = loadVectors("http-proto.json", { cases: { name: "string", body
 it.each(cases)("claims the same digests as Go: $name", async ({ body, canonical }) => {
   const backend = memoryBackend();
   const claim = vi.spyOn(backend, "do");
-  const guarded = idempotent(options({ backend, fingerprint: protobufContent() }), () => new Response());
+  const wrapped = idempotent(middlewareOptions({ backend, fingerprint: protobufContent() }), () => new Response());
   const headers = { "Idempotency-Key": "k1", "Content-Type": "application/proto" };
-  await guarded(new Request("http://api.example/pay?q", { method: "POST", headers, body: Buffer.from(body, "hex") }));
+  await wrapped(new Request("http://api.example/pay?q", { method: "POST", headers, body: Buffer.from(body, "hex") }));
   const digest = (scheme: string, hex: string) => requestDigest(scheme, "POST", "/pay", joinKey("q", Buffer.from(hex, "hex")));
   const expected = [await digest("http-raw-sha256/v1", body), await digest("http-proto-sha256/v1", canonical)];
   expect(claim.mock.lastCall?.[0].digests).toEqual(expected);
@@ -55,7 +55,9 @@ const changed = encode({ a: 1, b: { x: 1, y: 2 }, list: [2, 1] });
 describe.each(Object.entries(routedApps))("binary Protobuf in %s", (name, create) => {
   async function setup(change: Partial<Options> = {}, key: string = randomUUID()) {
     const optIn = name === "fetch" || name === "hono" ? { fingerprint: protobufContent() } : {};
-    const url = await serve(await create(options({ backend: memoryBackend(), ...optIn, ...change }), () => ({ status: 201 })));
+    const url = await serve(
+      await create(middlewareOptions({ backend: memoryBackend(), ...optIn, ...change }), () => ({ status: 201 })),
+    );
     return async (body: Uint8Array | string, more: Record<string, string> = {}): Promise<string> => {
       const headers = { "Idempotency-Key": key, "Content-Type": "application/proto", ...more };
       const response = await fetch(`${url}/orders/1`, { method: "POST", headers, body: Buffer.from(body) });
@@ -90,9 +92,11 @@ describe.each(Object.entries(routedApps))("binary Protobuf in %s", (name, create
 });
 
 it("protobufContent compares forms like the default fingerprint", async () => {
-  const guarded = idempotent(options({ backend: memoryBackend(), fingerprint: protobufContent() }), () => new Response());
+  const wrapped = idempotent(
+    middlewareOptions({ backend: memoryBackend(), fingerprint: protobufContent() }), () => new Response(),
+  );
   for (const form of ["a=1&b=2", "b=2&a=1"]) {
     const init = { method: "POST", headers: { "Idempotency-Key": "k1" }, body: new URLSearchParams(form) };
-    expect((await guarded(new Request("http://api.example/pay", init))).status).toBe(200);
+    expect((await wrapped(new Request("http://api.example/pay", init))).status).toBe(200);
   }
 });

@@ -4,8 +4,8 @@ import { readFileSync } from "node:fs";
 import { expect, it, vi } from "vitest";
 import { cookiePrincipal, idempotent, type IdempotencyOptions, type TrailingSlash } from "../../src/fetch.js";
 import { vectorsFolder } from "../vectors.js";
-import { options } from "./apps.js";
-import { Memory } from "./memory.js";
+import { middlewareOptions } from "./apps.js";
+import { MemoryBackend } from "./memory.js";
 
 interface Case {
   readonly host?: string;
@@ -26,7 +26,7 @@ const rules = JSON.parse(readFileSync(new URL("http-rules.json", vectorsFolder),
   cors: { stored: string; origin: string; kept: boolean }[];
 };
 
-function post(c: Case, backend = new Memory(), response: ResponseInit = {}): Promise<Response> {
+function post(c: Case, backend = new MemoryBackend(), response: ResponseInit = {}): Promise<Response> {
   const change: Partial<IdempotencyOptions<Request>> = {
     backend,
     stripe: c.stripe ?? false,
@@ -37,7 +37,7 @@ function post(c: Case, backend = new Memory(), response: ResponseInit = {}): Pro
   const headers = new Headers({ "Idempotency-Key": "k1" });
   for (const [name, values] of Object.entries(c.headers ?? {})) for (const value of values) headers.append(name, value);
   const request = new Request(`http://${c.host ?? "api.example"}${c.path ?? "/"}`, { method: "POST", headers });
-  return idempotent(options(change), () => new Response(null, response))(request);
+  return idempotent(middlewareOptions(change), () => new Response(null, response))(request);
 }
 
 it.each(rules.event_ids)("event ID: $name", async (c) => {
@@ -45,7 +45,7 @@ it.each(rules.event_ids)("event ID: $name", async (c) => {
 });
 
 it.each(rules.routes)("route of $path", async (c) => {
-  const backend = new Memory();
+  const backend = new MemoryBackend();
   const claim = vi.spyOn(backend, "do");
   await post(c, backend);
   expect(claim.mock.lastCall?.[0].description?.operation).toBe(`POST ${c.route}`);
@@ -58,13 +58,13 @@ it.each(rules.cookies)("principal of $cookie", ({ cookie, principal }) => {
 });
 
 it.each(rules.redirects)("$status to $location releases the key: $released", async (c) => {
-  const backend = new Memory();
+  const backend = new MemoryBackend();
   await post(c, backend, { status: c.status, headers: { location: c.location } });
-  expect([backend.kept.size, backend.left]).toEqual([c.released ? 0 : 1, []]);
+  expect([backend.records.size, backend.unknownOutcomes]).toEqual([c.released ? 0 : 1, []]);
 });
 
 it.each(rules.cors)("CORS headers for $stored are replayed to $origin: $kept", async ({ stored, origin, kept }) => {
-  const backend = new Memory();
+  const backend = new MemoryBackend();
   await post({}, backend, { headers: { "Access-Control-Allow-Origin": stored, "Access-Control-Expose-Headers": "X-Order" } });
   const { headers } = await post({ headers: origin === "" ? {} : { origin: [origin] } }, backend);
   expect(headers.get("access-control-allow-origin")).toBe(kept ? stored : null);

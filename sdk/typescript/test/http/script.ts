@@ -1,4 +1,4 @@
-/** What a server of the cases does, whatever its framework: see sdk/go/idemhttp/conformance. */
+/** The scripted handler of the conformance servers, shared by all frameworks. See sdk/go/idemhttp/conformance. */
 
 import { gzipSync } from "node:zlib";
 import type { Client } from "../../src/client.js";
@@ -9,8 +9,8 @@ import { reject, retryable } from "../../src/do/handler-error.js";
 import { createReceiver, githubWebhook, type Receiver, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
 import { secrets } from "./senders.js";
 
-/** What a request tells the handler by its header X-Script. */
-interface Orders {
+/** The instructions in a request's X-Script header. */
+interface Instructions {
   readonly status?: number;
   readonly headers?: Readonly<Record<string, readonly string[]>>;
   readonly body?: string;
@@ -32,12 +32,12 @@ export interface Plan {
   readonly headers: Readonly<Record<string, readonly string[]>>;
   readonly parts: readonly Buffer[];
   readonly flush: boolean;
-  /** To throw in place of the response. */
+  /** An error to throw instead of responding. */
   readonly error: (Error & { readonly statusCode: number }) | undefined;
   readonly throwAfter: boolean;
   readonly release: boolean;
   readonly fail: boolean;
-  /** Waits at the gate behind the first part. */
+  /** Waits at the gate after the first part is sent. */
   readonly afterFirst: () => Promise<void>;
 }
 
@@ -58,50 +58,55 @@ function deferred(): [promise: Promise<void>, resolve: () => void] {
 
 export const text = (value: unknown): string => (typeof value === "string" ? value : "");
 
-/** The handlers' memory. */
+/** Counts handler runs, and holds the gates at which handlers wait. */
 export class Script {
   private readonly runs = new Map<string, number>();
   private readonly gates = new Map<string, Gate>();
 
-  /** Reads a request's orders. */
+  /** Turns a request's instructions into a plan. */
   async plan(header: (name: string) => unknown, path: string, body: string): Promise<Plan> {
     const account = text(header("x-account"));
-    const o = JSON.parse(text(header("x-script")) || "{}") as Orders; // cast: the Go server refuses unknown fields
+    // Cast: the Go server refuses unknown fields.
+    const instructions = JSON.parse(text(header("x-script")) || "{}") as Instructions;
     const run = (this.runs.get(`${account} ${path}`) ?? 0) + 1;
     this.runs.set(`${account} ${path}`, run);
-    const gate = (): Promise<void> => this.pass(o.gate);
-    if (o.flush !== true) await gate();
+    const gate = (): Promise<void> => this.pass(instructions.gate);
+    if (instructions.flush !== true) await gate();
     const fill = (part: string): Buffer => {
       const filled = part.replaceAll("{run}", String(run)).replaceAll("{body}", body);
       const bytes = Buffer.from(filled.replaceAll("{encodings}", text(header("accept-encoding"))));
-      return o.gzip === true ? gzipSync(bytes) : bytes;
+      return instructions.gzip === true ? gzipSync(bytes) : bytes;
     };
-    const parts = [...(o.parts ?? []), ...(o.body ? [o.body.repeat(o.repeat ?? 1)] : [])].map(fill);
+    const parts = [
+      ...(instructions.parts ?? []), ...(instructions.body ? [instructions.body.repeat(instructions.repeat ?? 1)] : []),
+    ].map(fill);
     const length = parts.reduce((n, part) => n + Buffer.byteLength(part), 0);
     return {
-      status: o.status ?? 200,
+      status: instructions.status ?? 200,
       headers: {
         "Content-Type": ["text/plain; charset=utf-8"],
-        ...o.headers,
-        ...(o.gzip === true ? { "Content-Encoding": ["gzip"] } : {}),
-        ...(o.declare === true ? { "Content-Length": [String(length)] } : {}),
+        ...instructions.headers,
+        ...(instructions.gzip === true ? { "Content-Encoding": ["gzip"] } : {}),
+        ...(instructions.declare === true ? { "Content-Length": [String(length)] } : {}),
       },
       parts,
-      error: o.error === undefined ? undefined : Object.assign(new Error("failed"), { statusCode: o.error }),
-      throwAfter: o.throw === "after",
-      flush: o.flush ?? false,
-      release: o.release ?? false,
-      fail: o.fail ?? false,
-      afterFirst: o.flush === true ? gate : () => Promise.resolve(),
+      error: instructions.error === undefined ? undefined : Object.assign(
+        new Error("failed"), { statusCode: instructions.error },
+      ),
+      throwAfter: instructions.throw === "after",
+      flush: instructions.flush ?? false,
+      release: instructions.release ?? false,
+      fail: instructions.fail ?? false,
+      afterFirst: instructions.flush === true ? gate : () => Promise.resolve(),
     };
   }
 
   async deliver(script: string | undefined): Promise<void> {
-    const o = JSON.parse(script ?? "{}") as Orders; // cast: as above
-    await this.pass(o.gate);
-    if (o.throw === "reject") throw reject();
-    if (o.throw === "retryable") throw retryable(new Error("told to"));
-    if (o.throw !== undefined) throw new Error("told to");
+    const instructions = JSON.parse(script ?? "{}") as Instructions; // cast: as above
+    await this.pass(instructions.gate);
+    if (instructions.throw === "reject") throw reject();
+    if (instructions.throw === "retryable") throw retryable(new Error("told to"));
+    if (instructions.throw !== undefined) throw new Error("told to");
   }
 
   gate(name: string): Gate {

@@ -19,7 +19,7 @@ import { fail, release } from "../../src/http/public-api.js";
 import { apiGateway } from "./api-gateway.js";
 import { mounts, type Plan, receivers, Script, text } from "./script.js";
 
-/** The servers of this language, by the framework's name. */
+/** The request listeners, by framework name. */
 export const frameworks: Readonly<Record<string, (client: Client) => RequestListener | Promise<RequestListener>>> = {
   express: expressApp,
   fastify: async (client) => {
@@ -34,7 +34,7 @@ export const frameworks: Readonly<Record<string, (client: Client) => RequestList
   "fastify-lambda": async (client) => apiGateway(awsLambdaFastify(await fastifyApp(client), { enforceBase64: () => true })),
 };
 
-/** Sends a plan by Node's response. */
+/** Writes a plan to a Node response. */
 async function send(response: ServerResponse, plan: Plan): Promise<void> {
   response.statusCode = plan.status;
   for (const [name, values] of Object.entries(plan.headers)) response.setHeader(name, values);
@@ -71,7 +71,7 @@ function expressApp(client: Client): express.Express {
   const script = new Script();
   for (const [name, options] of expressMounts(client)) app.use(`/${name}`, expressIdempotent(options));
   addControls(app, client, script);
-  app.use(express.text({ type: () => true })); // it finds the body as if nobody had read it
+  app.use(express.text({ type: () => true })); // the middleware leaves the body readable
   app.use((req, res, next) => { handleExpress(script, req, res).catch(next); }); // Express 4 ignores a returned promise
   return app;
 }
@@ -143,13 +143,13 @@ async function fastifyApp(client: Client): Promise<FastifyInstance> {
   return app;
 }
 
-/** Node's listener of a fetch handler; what is broken off on purpose is not reported. */
+/** Adapts a fetch handler to Node. It does not log errors, because some cases truncate responses on purpose. */
 function listenerOf(handler: (request: Request, env: object) => Response | Promise<Response>): RequestListener {
   const listener = getRequestListener(handler, { errorHandler: () => undefined });
   return (req, res) => { void listener(req, res); };
 }
 
-/** Makes a plan's response. */
+/** Builds a plan's Response. */
 function responseOf(plan: Plan): Response {
   const headers = new Headers();
   for (const [name, values] of Object.entries(plan.headers)) for (const value of values) headers.append(name, value);

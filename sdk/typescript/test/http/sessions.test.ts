@@ -1,4 +1,4 @@
-/** Who the caller is, which requests share a key, and what operators see, in each framework and on a real server. */
+/** Tests caller identity, key scoping and claim descriptions, in each framework and against a real server. */
 
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -12,9 +12,9 @@ import { idempotent as expressIdempotent } from "../../src/express.js";
 import { type Backend, compositeKey, cookiePrincipal, headerKey, idempotent, PrincipalUnavailableError } from "../../src/fetch.js";
 import { jwtPrincipal } from "../../src/jwt.js";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
-import { closeAll, options, post as postTo, serve, warn } from "./apps.js";
+import { closeAll, middlewareOptions, post as postTo, serve, warn } from "./apps.js";
 import released from "./released.json" with { type: "json" };
-import { type Answer, type Options, routedApps } from "./routed-apps.js";
+import { type HandlerResponse, type Options, routedApps } from "./routed-apps.js";
 
 let dev: DevServer;
 let client: Client;
@@ -36,8 +36,8 @@ const throwing = (error: Error) => (): never => { throw error; };
 
 describe.each(Object.entries(routedApps))("%s", (name, create) => {
   async function setup(change: Partial<Options> = {}, key: string = randomUUID()) {
-    const handle = vi.fn((): Answer => ({ status: 201 }));
-    const url = await serve(await create(options({ backend: client, ...change }), handle));
+    const handle = vi.fn((): HandlerResponse => ({ status: 201 }));
+    const url = await serve(await create(middlewareOptions({ backend: client, ...change }), handle));
     // This does not use fetch, which cannot set Host.
     const post = async (sent: Record<string, string> = {}, path = "/orders/17", body = "x") => {
       const outgoing = request(url + path, { method: "POST", headers: { "Idempotency-Key": key, "Content-Type": "text/plain", ...sent } });
@@ -178,7 +178,9 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
 });
 
 it("an Express route shows neither a router's parameters nor a secret in its pattern", async () => {
-  const router = express.Router().post("/hooks/T0ken/:id", expressIdempotent(options({ backend: client })), (_, response) => response.end());
+  const router = express.Router().post(
+    "/hooks/T0ken/:id", expressIdempotent(middlewareOptions({ backend: client })), (_, response) => response.end(),
+  );
   const { headers } = await postTo(await serve(express().use("/shops/:shop", router)), { path: "/shops/17/hooks/T0ken/1" });
   const { description } = await client.lookup("orders", headers.get("idempotency-event-id")!);
   expect(description).toMatchObject({ operation: "POST /shops/*/hooks/*/:id" });
@@ -186,7 +188,7 @@ it("an Express route shows neither a router's parameters nor a secret in its pat
 
 it("remembers a bounded number of preflights, and forgets an origin that the app stops allowing", async () => {
   let allowed: Record<string, string> = { "Access-Control-Allow-Origin": "*" };
-  const handler = idempotent(options(), () => new Response(null, { headers: allowed }));
+  const handler = idempotent(middlewareOptions(), () => new Response(null, { headers: allowed }));
   const headers = { Origin: "https://shop.test", "Access-Control-Request-Method": "POST" };
   const send = async (method: string, n: number) =>
     (await handler(new Request(`http://api.test/${n}`, { method, headers }))).headers.has("access-control-allow-origin");
@@ -198,7 +200,7 @@ it("remembers a bounded number of preflights, and forgets an origin that the app
 
 it("a fetch handler keeps what an outer wrapper attached to the request", async () => {
   const given = Object.assign(new Request("http://shop.test/", { method: "POST", headers: { "Idempotency-Key": "k" } }), { user: "ann" });
-  expect(await (await idempotent(options(), (r: typeof given) => new Response(r.user))(given)).text()).toBe("ann");
+  expect(await (await idempotent(middlewareOptions(), (r: typeof given) => new Response(r.user))(given)).text()).toBe("ann");
 });
 
 it.each<object>([
@@ -206,5 +208,5 @@ it.each<object>([
   { trailingSlash: true }, { previous: { trailingSlash: "both" } }, { route: "/orders" }, { cors: true },
   { retryRedirects: ["login"] }, { retryRedirects: ["/login?next"] },
 ])("%j is rejected by name", (change) => {
-  expect(() => idempotent(options<Request>(change), () => new Response())).toThrow(Object.keys(change)[0]);
+  expect(() => idempotent(middlewareOptions<Request>(change), () => new Response())).toThrow(Object.keys(change)[0]);
 });

@@ -49,7 +49,7 @@ const json = { "content-type": "application/json" };
 const keyed = { ...json, "idempotency-key": "k1" };
 
 describe("NestJS", () => {
-  it("the example runs once and tells bodies apart", async () => {
+  it("the example replays a retry, and rejects another body with 422", async () => {
     const app = await (await createApp(client, options().principal)).init();
     const url = await serve(app.getHttpAdapter().getInstance() as express.Express);
     for (let i = 0; i < 2; i++) {
@@ -86,7 +86,7 @@ describe("Lambda", () => {
   const invoke = async (handler: unknown, body: string) =>
     (handler as (event: object, context: object) => Promise<LambdaResult>)(lambdaEvent("POST", "/orders", keyed, Buffer.from(body)), {});
 
-  it.each(["the example", "serverless-express"])("%s runs once and tells bodies apart", async (name) => {
+  it.each(["the example", "serverless-express"])("%s replays a retry, and rejects another body with 422", async (name) => {
     let count = 0;
     const app = express().use(idempotent({ ...options(), optional: true }), express.json(), (req, res) => {
       res.status(201).json({ id: ++count, order: req.body as unknown });
@@ -102,8 +102,8 @@ describe("Lambda", () => {
 it.each([
   ["text", (text: string) => text],
   ["a stream of unknown length", (text: string) => Readable.from([text.slice(0, 2), text.slice(2)], { objectMode: false })],
-  ["what an earlier hook decompresses", (text: string) => gzipSync(text)],
-])("Fastify's inject() with %s", async (name, payloadOf) => {
+  ["a body that an earlier hook decompresses", (text: string) => gzipSync(text)],
+])("Fastify's inject() is deduplicated with %s", async (name, payloadOf) => {
   const app = fastify();
   if (name.includes("hook")) {
     app.addHook("preParsing", (request, _reply, payload, done) => {

@@ -7,7 +7,7 @@ import { createReceiver, githubWebhook, headerKey, rawContent, type ReceiverOpti
 import { vectorsFolder } from "../vectors.js";
 import { waitUntil } from "../time.js";
 import { startHttp } from "../listen.js";
-import { Memory, signal } from "./memory.js";
+import { MemoryBackend, deferred } from "./memory.js";
 import { secrets, signatureHeaders, type Signing } from "./senders.js";
 
 interface Digest { scheme: string; digest: string }
@@ -16,9 +16,12 @@ const vectors = JSON.parse(readFileSync(new URL("webhooks.json", vectorsFolder),
   hook: Digest;
   retention: { preset: Signing["sender"]; hours: number; declared: boolean; fix: string }[];
 };
+// Tests the webhook receiver's presets for GitHub and other senders, and its memory and log limits.
 const consumer = "orders-api";
-const released = vectors.github.receiver;
-const eventOf = (id: string, d: Digest = released) => ({ consumer, id, digests: [{ scheme: d.scheme, value: Buffer.from(d.digest, "hex") }] });
+// The event IDs and digest that the previous release stores for the delivery "d-1".
+const previousRelease = vectors.github.receiver;
+const eventOf = (id: string, d: Digest = previousRelease) =>
+  ({ consumer, id, digests: [{ scheme: d.scheme, value: Buffer.from(d.digest, "hex") }] });
 const signed = (hook: string, body: string | Uint8Array, id = "d-1") => ({
   "X-GitHub-Delivery": id, "X-GitHub-Hook-ID": hook, "X-Hub-Signature-256": `sha256=${createHmac("sha256", "shared").update(body).digest("hex")}`,
 });
@@ -52,30 +55,32 @@ afterEach(() => vi.restoreAllMocks());
 it("runs two hooks that share a delivery ID once each, beside an older receiver", async () => {
   const { server, client, handle, github } = setup();
   handle.mockImplementationOnce(async () => {
-    expect((await server.client().claim(eventOf(released.id))).decision).toBe("IN_PROGRESS");
+    expect((await server.client().claim(eventOf(previousRelease.id))).decision).toBe("IN_PROGRESS");
     expect([await github("1"), await github("2")]).toEqual([[409, 1], [200, 2]]);
   });
   for (const hook of ["1", "2", "1", ""]) expect(await github(hook)).toEqual([200, 2]);
-  for (const event of [eventOf(released.id), eventOf(released.id, vectors.hook), eventOf(released.second_id)]) {
+  for (const event of [
+    eventOf(previousRelease.id), eventOf(previousRelease.id, vectors.hook), eventOf(previousRelease.second_id),
+  ]) {
     expect((await client.claim(event)).decision).toBe("DUPLICATE");
   }
-  server.forget(consumer, released.id);
+  server.forget(consumer, previousRelease.id);
   expect([await github("2"), await github("1")]).toEqual([[200, 2], [200, 3]]);
 });
 
-it("does not repeat a delivery that the release stored", async () => {
+it("does not repeat a delivery that the previous release claimed", async () => {
   const { server, github, logged } = setup();
   server.consumer(consumer, { hold: true });
-  await server.client().claim(eventOf(released.id));
+  await server.client().claim(eventOf(previousRelease.id));
   expect(await github("1")).toEqual([409, 0]);
   server.clock.advance(60_000);
   expect(await github("1")).toEqual([409, 0]);
-  server.resolveDone(consumer, released.id, {});
+  server.resolveDone(consumer, previousRelease.id, {});
   expect(await github("1")).toEqual([200, 0]);
-  expect(["in-flight", "in-doubt", released.id].map(logged)).toEqual([1, 1, 2]);
+  expect(["in-flight", "in-doubt", previousRelease.id].map(logged)).toEqual([1, 1, 2]);
 });
 
-it("does not take changed content for another hook", async () => {
+it("changed content from the same hook is a mismatch, not another hook's delivery", async () => {
   const { github } = setup({ fingerprint: rawContent() });
   expect([await github("1"), await github("1", "y"), await github("2", "y"), await github("2")]).toEqual([[200, 1], [422, 1], [200, 2], [422, 2]]);
 });
@@ -97,9 +102,9 @@ it("accepts Svix's headers, and claims only a signed ID", async () => {
   expect(await setup({ ...preset, backend: client, consumer: "other" }).post(svix, "x")).toEqual([200, 1]);
 });
 
-it.each([false, true])("describes the claim (omitKey: %s)", async (omitKey) => {
+it.each([false, true])("records the route and delivery ID on the claim (omitKey: %s)", async (omitKey) => {
   const { server, handle, send, logged } = setup({ omitKey });
-  for (const [hook, id] of [["1", released.id], ["2", released.second_id]] as const) {
+  for (const [hook, id] of [["1", previousRelease.id], ["2", previousRelease.second_id]] as const) {
     let description: unknown;
     handle.mockImplementation(() => { description = server.lookup(consumer, id).description; });
     expect((await send(signed(hook, "x"), "x")).headers.get("Idempotency-Event-Id")).toBe(id);
@@ -109,7 +114,7 @@ it.each([false, true])("describes the claim (omitKey: %s)", async (omitKey) => {
   expect(logged("d-1")).toBe(omitKey ? 0 : 1);
 });
 
-it("takes 25 MiB over HTTP, and logs a larger body", async () => {
+it("accepts 25 MiB over HTTP, and rejects and logs a larger body", async () => {
   const { receiver, post, logged } = setup();
   const server = await startHttp((request, response) => void receiver.node(request, response));
   onTestFinished(() => server.close());
@@ -141,49 +146,49 @@ it("makes a burst wait for memory, and verifies large bodies in turn", async () 
     verifying.now--;
     return "github";
   };
-  const { post, handle } = setup({ backend: new Memory(), sender, requestBytesMax: 12 << 20 });
-  const done = signal();
-  handle.mockReturnValue(done.came);
+  const { post, handle } = setup({ backend: new MemoryBackend(), sender, requestBytesMax: 12 << 20 });
+  const done = deferred();
+  handle.mockReturnValue(done.promise);
   const deliver = (id: number) => post(signed("", "", String(id)), new Uint8Array(12 << 20));
   const burst = [1, 2, 3, 4, 5, 6].map(deliver);
   await waitUntil(() => handle.mock.calls.length === 5);
   advance(30_000);
   expect(await Promise.race(burst)).toEqual([503, 5]);
   const late = deliver(7);
-  done.come();
+  done.resolve();
   expect([await late, verifying.most]).toEqual([[200, 6], 1]);
 });
 
-it("gives the memory of stalled uploads to a delivery", async () => {
+it("evicts stalled uploads to free memory for a delivery", async () => {
   const advance = stopClock();
-  const { post, github } = setup({ backend: new Memory(), requestBytesMax: 12 << 20 });
+  const { post, github } = setup({ backend: new MemoryBackend(), requestBytesMax: 12 << 20 });
   const body = new Uint8Array(12 << 20);
-  const hangUp = signal();
+  const hangUp = deferred();
   const uploads = [];
   for (let i = 0; i < 5; i++) {
-    const stalled = signal();
+    const stalled = deferred();
     uploads.push(post({}, new ReadableStream({
       start: (out) => out.enqueue(body.subarray(0, 11 << 20)),
-      pull: async (out) => { stalled.come(); await hangUp.came; out.close(); },
+      pull: async (out) => { stalled.resolve(); await hangUp.promise; out.close(); },
     }, { highWaterMark: 0 })));
-    await stalled.came;
+    await stalled.promise;
   }
   expect(await github("1")).toEqual([200, 1]);
   advance(4000);
   expect(await post(signed("1", body, "d-2"), body)).toEqual([200, 2]);
-  hangUp.come();
+  hangUp.resolve();
   expect(new Set((await Promise.all(uploads)).map(([status]) => status))).toEqual(new Set([503, 403]));
 });
 
 it("does not evict uploads that make steady progress", async () => {
   const advance = stopClock();
-  const { post } = setup({ backend: new Memory(), sender: () => "github", requestBytesMax: 12 << 20 });
-  const steps = Array.from({ length: 12 }, signal);
+  const { post } = setup({ backend: new MemoryBackend(), sender: () => "github", requestBytesMax: 12 << 20 });
+  const steps = Array.from({ length: 12 }, deferred);
   const uploads = ["1", "2", "3", "4", "5", "6", "7"].map((id) => {
     let sent = 0;
     return post(signed("", "", id), new ReadableStream({
       pull: async (out) => {
-        await steps[sent++]!.came;
+        await steps[sent++]!.promise;
         out.enqueue(new Uint8Array(1 << 20));
         if (sent === steps.length) out.close();
       },
@@ -191,28 +196,35 @@ it("does not evict uploads that make steady progress", async () => {
   });
   for (const step of steps) {
     advance(500);
-    step.come();
+    step.resolve();
     await new Promise((resolve) => setTimeout(resolve, 25)); // lets the waiting uploads poll
   }
   expect(new Set((await Promise.all(uploads)).map(([status]) => status))).toEqual(new Set([200]));
 });
 
-it.each(vectors.retention)("checks a retention of $hours h for $preset", async ({ preset, hours, declared, fix }) => {
-  const presets = { stripe: stripeWebhook, github: githubWebhook, shopify: shopifyWebhook, standard: standardWebhook };
-  const backend = Object.assign(new Memory(), { policy: () => Promise.resolve({ retentionMs: hours * 3_600_000, declared }) });
-  const { post, logged } = setup({ ...presets[preset](secrets.current), backend });
-  expect(await post(await signatureHeaders({ sender: preset }, "1", '{"id":1}'), '{"id":1}')).toEqual([200, 1]);
-  expect(logged(fix)).toBe(fix === "" ? 0 : 1);
-});
+it.each(vectors.retention)(
+  "warns if a retention of $hours h is too short for $preset",
+  async ({ preset, hours, declared, fix }) => {
+    const presets = { stripe: stripeWebhook, github: githubWebhook, shopify: shopifyWebhook, standard: standardWebhook };
+    const backend = Object.assign(
+      new MemoryBackend(), { policy: () => Promise.resolve({ retentionMs: hours * 3_600_000, declared }) },
+    );
+    const { post, logged } = setup({ ...presets[preset](secrets.current), backend });
+    expect(await post(await signatureHeaders({ sender: preset }, "1", '{"id":1}'), '{"id":1}')).toEqual([200, 1]);
+    expect(logged(fix)).toBe(fix === "" ? 0 : 1);
+  },
+);
 
 it("checks the retention after an outage, without delaying a delivery", async () => {
   const policy = vi.fn();
-  const { client, github, logged } = setup({ backend: Object.assign(new Memory(), { policy }) });
-  const timeout = signal();
-  policy.mockResolvedValue(await client.policy(consumer)).mockReturnValueOnce(timeout.came.then(() => Promise.reject(new Error("down"))));
+  const { client, github, logged } = setup({ backend: Object.assign(new MemoryBackend(), { policy }) });
+  const timeout = deferred();
+  policy.mockResolvedValue(await client.policy(consumer)).mockReturnValueOnce(
+    timeout.promise.then(() => Promise.reject(new Error("down"))),
+  );
   const advance = stopClock();
   expect(await github("1")).toEqual([200, 1]);
-  timeout.come();
+  timeout.resolve();
   for (const warnings of [1, 2]) {
     await github("1");
     await github("1");

@@ -1,4 +1,4 @@
-/** A receiver's form IDs, optional IDs and chosen replies. webhook_reply_test.go in Go has the same tests. */
+/** Tests a webhook receiver's form IDs, optional IDs and custom replies. The Go SDK has the same tests. */
 
 import { readFileSync } from "node:fs";
 import { expect, it, onTestFinished, vi } from "vitest";
@@ -8,7 +8,7 @@ import {
   compositeKey, createReceiver, eventId, formKey, idOnly, type KeySource, pointerKey, type ResponderOptions, stripeWebhook,
 } from "../../src/webhook.js"; // prettier-ignore
 import { vectorsFolder } from "../vectors.js";
-import { answering, losing } from "./memory.js";
+import { backendReturning, backendLosingCompletion } from "./memory.js";
 
 interface Content { status: number; type: string } // prettier-ignore
 // The format is in sdk/vectors/README.md.
@@ -78,10 +78,10 @@ it("leaves the outcome unknown after a server error or an invalid status", async
 });
 
 it("does not send a success that is not stored", async () => {
-  expect(await setup({ backend: losing(new Error("down")) }).post()).toEqual([503, "outcome-unknown", 1]);
+  expect(await setup({ backend: backendLosingCompletion(new Error("down")) }).post()).toEqual([503, "outcome-unknown", 1]);
 });
 
-it("sends an oversized reply once", async () => {
+it("sends an oversized reply the first time, and replays it without its body", async () => {
   const { respond, send, post } = setup();
   const large = "x".repeat((256 << 10) + 1);
   respond.mockReturnValue({ status: 201, contentType: "text/xml", body: large });
@@ -111,7 +111,7 @@ it("replays a reply after the body has varied", async () => {
 });
 
 it("runs an authentic request without an ID every time", async () => {
-  const { respond, send, post } = setup({ backend: answering(new Error("claimed")), optional: true });
+  const { respond, send, post } = setup({ backend: backendReturning(new Error("claimed")), optional: true });
   expect([await post("", { "X-Forged": "1" }), await post(""), await post("")]).toEqual([[403, "caller-unknown", 0], [200, "done", 1], [200, "done", 2]]);
   expect(respond.mock.calls[0]?.[0]).toMatchObject({ id: "", sender: "sender", grant: { unprotected: true } });
   respond.mockReturnValueOnce({ status: 404 }).mockRejectedValueOnce(reject()).mockRejectedValueOnce(retryable("busy"));

@@ -3,10 +3,10 @@
 import process from "node:process";
 import pg from "pg";
 import { createInbox } from "../../src/pg.js";
-import type { Place } from "../pg/postgres.js";
+import type { SchemaConnection } from "../pg/postgres.js";
 import { libraries } from "./libraries.js";
 
-const place = JSON.parse(process.argv[2]!) as Place;
+const place = JSON.parse(process.argv[2]!) as SchemaConnection;
 const inbox = createInbox({ redeliveryWindowMs: 3_600_000 });
 const observer = new pg.Pool(place);
 const kill = `SELECT pg_terminate_backend(pid, 60000) FROM pg_locks JOIN pg_database AS d ON d.oid = database

@@ -13,7 +13,7 @@ import { DataSource, EntitySchema, type EntityManager } from "typeorm";
 import { expectTypeOf } from "vitest";
 import type { Database, Transaction, TransactionOf } from "../../src/pg.js";
 import { hasMethods } from "../../src/pg/shape.js";
-import type { Place } from "../pg/postgres.js";
+import type { SchemaConnection } from "../pg/postgres.js";
 import { PrismaClient } from "./generated/client.js";
 
 /** The same operations in each library's own API. */
@@ -44,11 +44,11 @@ const types = { getTypeParser: (oid: number) => (parsed.includes(oid) ? parse : 
 const ledger = pgTable("ledger", { eventId: text() });
 const ignore = (): undefined => undefined;
 
-function poolAt(place: Place): pg.Pool {
+function poolAt(place: SchemaConnection): pg.Pool {
   return new pg.Pool({ ...place, max, types }).on("error", ignore);
 }
 
-function postgresOptions({ options, ...place }: Place) {
+function postgresOptions({ options, ...place }: SchemaConnection) {
   const custom = { to: 17, from: parsed, parse, serialize: String };
   return { ...place, max, backoff: () => 0, onnotice: ignore, connection: { options }, types: { custom } };
 }
@@ -69,7 +69,7 @@ async function withSavepoint(run: (statement: string) => Promise<unknown>, work:
   });
 }
 
-export const libraries: Record<string, (place: Place) => Library | Promise<Library>> = {
+export const libraries: Record<string, (place: SchemaConnection) => Library | Promise<Library>> = {
   "node-postgres": (place) => {
     const pool = poolAt(place);
     expectTypeOf<TransactionOf<typeof pool>>().toEqualTypeOf<pg.PoolClient>();

@@ -17,7 +17,7 @@ import { openDatabase, type Database } from "../pg/postgres.js";
 import { soak } from "../soak.js";
 import type * as generated from "./generated/client.js";
 import { prismaEnv } from "./prisma-env.js";
-import { ignore } from "./rig.js";
+import { ignore } from "./fixture.js";
 
 const migrators = fileURLToPath(new URL("migrators", import.meta.url));
 const event = { consumer: "orders", id: "e" };
@@ -134,24 +134,29 @@ test("the inbox refuses the JavaScript engine of Prisma 6", async () => {
   expect(handler).not.toHaveBeenCalled();
 });
 
-describe.each([["their own schema", ownSchema], ["the default names", defaults]])("tables with %s", (_, boxes) => {
-  // The short form tries the default names only with the tools that drop tables unasked.
-  test.each(Object.entries(tools).filter(([name]) => soak(0, 1) === 1 || boxes === ownSchema || name.endsWith("push")))("survive %s", async (_, migrate) => {
-    await setUp(boxes);
-    const before = await indexes();
-    await migrate(boxes === defaults);
-    await pool.query("SELECT id FROM orders");
-    expect(await indexes()).toEqual(before);
-    expect((await boxes.inbox.run(pool, event, () => undefined)).decision).toBe("DUPLICATE");
-    const rewriting = boxes.inbox.run(pool, { ...event, id: "2" }, (tx) => boxes.outbox.write(tx, { id: "out" }).then(ignore));
-    await expect(rewriting).rejects.toMatchObject({ code: "EXISTS" });
-  });
+describe.each([["their own schema", ownSchema], ["the default names", defaults]])("tables with %s", (_, tables) => {
+  // Outside soak runs, the default names are tested only with the tools that drop unknown tables without asking.
+  test.each(Object.entries(tools).filter(([name]) => soak(0, 1) === 1 || tables === ownSchema || name.endsWith("push")))(
+    "survive %s",
+    async (_, migrate) => {
+      await setUp(tables);
+      const before = await indexes();
+      await migrate(tables === defaults);
+      await pool.query("SELECT id FROM orders");
+      expect(await indexes()).toEqual(before);
+      expect((await tables.inbox.run(pool, event, () => undefined)).decision).toBe("DUPLICATE");
+      const rewriting = tables.inbox.run(
+        pool, { ...event, id: "2" }, (tx) => tables.outbox.write(tx, { id: "out" }).then(ignore),
+      );
+      await expect(rewriting).rejects.toMatchObject({ code: "EXISTS" });
+    },
+  );
 
   test("are not replaced by empty tables with the other names", async () => {
-    await setUp(boxes);
+    await setUp(tables);
     const before = await indexes();
-    for (const box of Object.values(boxes === defaults ? ownSchema : defaults)) {
-      await expect(box.createTables(pool)).rejects.toMatchObject({ code: "42P07" });
+    for (const table of Object.values(tables === defaults ? ownSchema : defaults)) {
+      await expect(table.createTables(pool)).rejects.toMatchObject({ code: "42P07" });
     }
     expect(await indexes()).toEqual(before);
   });

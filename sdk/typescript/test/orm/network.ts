@@ -7,13 +7,13 @@ import { endTimeoutMs, stuckPoolTimeoutMs } from "../../src/pg/deadline.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
 import { listen } from "../listen.js";
 import { max, type Library } from "./libraries.js";
-import { event, failure, ignore, inbox, latch, type Rig } from "./rig.js";
+import { event, failure, ignore, inbox, latch, type Fixture } from "./fixture.js";
 
 const statements = { BEGIN: /begin|start transaction/i, "the record": /warifu_inbox/, "the effect": /ledger/, COMMIT: /\bcommit;?\0/i };
 
-export function networkTests(rig: Rig, name: string): void {
+export function networkTests(fixture: Fixture, name: string): void {
   test.each(Object.entries(statements))("retries and frees the connection after a reset at %s", async (_, statement) => {
-    await deliverDespite(rig, statement, (client) => client.resetAndDestroy());
+    await deliverDespite(fixture, statement, (client) => client.resetAndDestroy());
   });
 
   const steps: Record<string, [RegExp, (library: Library, tx: object) => PromiseLike<unknown>]> = {
@@ -23,15 +23,15 @@ export function networkTests(rig: Rig, name: string): void {
       Promise.allSettled([library.insert(tx, "e"), library.raw(tx, "DELETE FROM ledger")])],
   };
   test.each(Object.entries(steps))("retries and frees the connection after a reset at %s", async (_, [statement, step]) => {
-    const { library } = await connectThrough(rig, statement, (client) => client.resetAndDestroy());
+    const { library } = await connectThrough(fixture, statement, (client) => client.resetAndDestroy());
     await inbox.run(library.db, event, async (tx) => step(library, tx).then(ignore));
     await useEverySlot(library);
-    expect(await rig.column("SELECT event_id FROM warifu_inbox")).toEqual(["e"]);
+    expect(await fixture.column("SELECT event_id FROM warifu_inbox")).toEqual(["e"]);
   });
 
-  if (name === "Drizzle") readBackTest(rig);
-  if (name === "Kysely" || name === "Prisma") hiddenConnectionTests(rig);
-  else abortTests(rig, name);
+  if (name === "Drizzle") readBackTest(fixture);
+  if (name === "Kysely" || name === "Prisma") hiddenConnectionTests(fixture);
+  else abortTests(fixture, name);
 
   if (!name.includes("postgres.js")) {
     test("a socket timeout frees silent connections", async () => {
@@ -42,24 +42,26 @@ export function networkTests(rig: Rig, name: string): void {
         return socket.on("timeout", () => socket.destroy());
       };
       // Only the silent socket gets a timeout, so a slow machine cannot trigger one.
-      await deliverDespite(rig, /ledger/, (client) => sockets.find((s) => s.localPort === client.remotePort)?.setTimeout(1), { stream });
+      await deliverDespite(
+        fixture, /ledger/, (client) => sockets.find((s) => s.localPort === client.remotePort)?.setTimeout(1), { stream },
+      );
     });
   }
 }
 
-function abortTests(rig: Rig, name: string): void {
+function abortTests(fixture: Fixture, name: string): void {
   // postgres.js reveals a transaction's connection only after BEGIN.
   const silent = Object.entries(statements).slice(name.includes("postgres.js") ? 1 : 0, -1);
   test.each(silent)("an abort frees a connection that is silent at %s", async (_, statement) => {
-    const { library } = await fillPool(rig, statement);
+    const { library } = await fillPool(fixture, statement);
     await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore));
-    expect(await rig.state()).toEqual([["e"], 1]);
+    expect(await fixture.effectsAndRecordCount()).toEqual([["e"], 1]);
   });
 
   test.each(["COMMIT", "ROLLBACK"])("closes a connection that is silent at %s", async (end) => {
     const silenced = latch();
     let closed = false;
-    const { library } = await connectThrough(rig, new RegExp(`${end};?\0`, "i"), (client) => {
+    const { library } = await connectThrough(fixture, new RegExp(`${end};?\0`, "i"), (client) => {
       client.on("close", () => (closed = true));
       silenced.open();
     });
@@ -75,8 +77,9 @@ function abortTests(rig: Rig, name: string): void {
   if (name.endsWith("postgres.js 3")) return;
   test("an abort cancels the running statement", async () => {
     const abort = new AbortController();
-    const sleeping = () => rig.column("SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
-    const running = rig.run((tx) => rig.raw(tx, "DO 'BEGIN PERFORM pg_sleep(3600); END'"), abort.signal);
+    const sleeping = () =>
+      fixture.column("SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
+    const running = fixture.run((tx) => fixture.raw(tx, "DO 'BEGIN PERFORM pg_sleep(3600); END'"), abort.signal);
     await waitUntil(async () => (await sleeping()).length > 0);
     abort.abort();
     await expect(running).rejects.toThrow();
@@ -84,9 +87,9 @@ function abortTests(rig: Rig, name: string): void {
   });
 }
 
-function hiddenConnectionTests(rig: Rig): void {
+function hiddenConnectionTests(fixture: Fixture): void {
   test("a delivery fails instead of waiting for a pool of silent connections", async () => {
-    const { library, sockets } = await fillPool(rig, /ledger/);
+    const { library, sockets } = await fillPool(fixture, /ledger/);
     useFakeTimeouts();
     const handler = vi.fn();
     const failing = inbox.run(library.db, event, handler).catch((error: unknown) => error);
@@ -96,28 +99,28 @@ function hiddenConnectionTests(rig: Rig): void {
     for (const socket of sockets) socket.destroy();
     await useEverySlot(library);
     await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore));
-    expect([handler.mock.calls, await rig.state()]).toEqual([[], [["e"], 1]]);
+    expect([handler.mock.calls, await fixture.effectsAndRecordCount()]).toEqual([[], [["e"], 1]]);
   });
 
   test("a delivery keeps waiting for a pool that is only busy", async () => {
     const [full, resume] = [latch(), latch()];
     let held = 0;
-    const holders = Array.from({ length: max }, () => transaction(rig.library.db, () => {
+    const holders = Array.from({ length: max }, () => transaction(fixture.library.db, () => {
       if (++held === max) full.open();
       return resume.opened;
     }));
     await full.opened;
     useFakeTimeouts();
-    const waiting = rig.run(rig.insert);
+    const waiting = fixture.run(fixture.insert);
     await vi.advanceTimersByTimeAsync(2 * stuckPoolTimeoutMs).finally(resume.open);
     await Promise.all([...holders, waiting]);
-    expect(await rig.state()).toEqual([["e"], 1]);
+    expect(await fixture.effectsAndRecordCount()).toEqual([["e"], 1]);
   });
 }
 
-function readBackTest(rig: Rig): void {
+function readBackTest(fixture: Fixture): void {
   test("a delivery fails instead of waiting for connections that went silent after their commits", async () => {
-    const { library, sockets } = await connectThrough(rig, /pg_xact_status/, ignore);
+    const { library, sockets } = await connectThrough(fixture, /pg_xact_status/, ignore);
     onTestFinished(() => sockets.forEach((socket) => socket.destroy()));
     useFakeTimeouts();
     for (let i = 0; i <= max; i++) {
@@ -135,9 +138,9 @@ function useFakeTimeouts(): void {
 }
 
 /** Aborts one delivery for each slot of the pool, once its connection is silent at `statement`. */
-async function fillPool(rig: Rig, statement: RegExp): Promise<Proxied> {
+async function fillPool(fixture: Fixture, statement: RegExp): Promise<Proxied> {
   const abort = new AbortController();
-  const proxied = await connectThrough(rig, statement, ignore);
+  const proxied = await connectThrough(fixture, statement, ignore);
   const { library, sockets } = proxied;
   const deliveries: Promise<unknown>[] = [];
   for (let i = 0; i < max; i++) {
@@ -152,10 +155,12 @@ async function fillPool(rig: Rig, statement: RegExp): Promise<Proxied> {
 }
 
 /** Delivers an event, although each slot of the pool meets `fault` once. */
-async function deliverDespite(rig: Rig, statement: RegExp, fault: (client: Socket) => unknown, settings = {}): Promise<void> {
-  const { library, sockets } = await connectThrough(rig, statement, fault, settings);
+async function deliverDespite(
+  fixture: Fixture, statement: RegExp, fault: (client: Socket) => unknown, settings = {},
+): Promise<void> {
+  const { library, sockets } = await connectThrough(fixture, statement, fault, settings);
   await inbox.run(library.db, event, async (tx) => library.insert(tx, "e").then(ignore), { signal: AbortSignal.timeout(hangTimeoutMs) });
-  expect([sockets.length, await rig.state()]).toEqual([max, [["e"], 1]]);
+  expect([sockets.length, await fixture.effectsAndRecordCount()]).toEqual([max, [["e"], 1]]);
   await useEverySlot(library);
 }
 
@@ -176,10 +181,12 @@ interface Proxied {
 }
 
 /** Connects through a proxy that replaces `statement` with `fault`, once for each slot of the pool. */
-async function connectThrough(rig: Rig, statement: RegExp, fault: (client: Socket) => unknown, settings = {}): Promise<Proxied> {
+async function connectThrough(
+  fixture: Fixture, statement: RegExp, fault: (client: Socket) => unknown, settings = {},
+): Promise<Proxied> {
   const sockets: Socket[] = [];
   const proxy = createServer({ noDelay: true }, (client) => {
-    const upstream = connect(rig.place.port, rig.place.host).setNoDelay();
+    const upstream = connect(fixture.connection.port, fixture.connection.host).setNoDelay();
     upstream.on("error", ignore).pipe(client);
     client.on("error", ignore).on("close", () => upstream.destroy());
     client.on("data", (data: Buffer) => {
@@ -191,7 +198,7 @@ async function connectThrough(rig: Rig, statement: RegExp, fault: (client: Socke
     });
   });
   onTestFinished(() => void proxy.close());
-  const library = await rig.connect({ ...rig.place, ...settings, host: "127.0.0.1", port: await listen(proxy) });
+  const library = await fixture.connect({ ...fixture.connection, ...settings, host: "127.0.0.1", port: await listen(proxy) });
   onTestFinished(() => library.close().then(ignore));
   return { library, sockets };
 }

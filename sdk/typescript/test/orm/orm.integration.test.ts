@@ -13,7 +13,7 @@ import { libraries } from "./libraries.js";
 import { changedLibraryTests } from "./changed-libraries.js";
 import { networkTests } from "./network.js";
 import { outboxFormatTests, outboxTests } from "./outbox.js";
-import { event, ignore, inbox, outbox, Rig } from "./rig.js";
+import { event, ignore, inbox, outbox, Fixture } from "./fixture.js";
 
 let database: Database;
 beforeAll(async () => {
@@ -22,65 +22,65 @@ beforeAll(async () => {
 afterAll(() => database.stop());
 
 describe.each(Object.entries(libraries))("%s", (name, connect) => {
-  const rig = new Rig(() => database, connect);
-  inboxTests(rig);
-  outboxTests(rig);
-  networkTests(rig, name);
-  commitTests(rig);
+  const fixture = new Fixture(() => database, connect);
+  inboxTests(fixture);
+  outboxTests(fixture);
+  networkTests(fixture, name);
+  commitTests(fixture);
   // Prisma has no hook between its callback and its COMMIT.
-  if (name !== "node-postgres" && name !== "Prisma") ownCommitTests(rig);
+  if (name !== "node-postgres" && name !== "Prisma") ownCommitTests(fixture);
   // A node-postgres caller sends the COMMIT itself, and sees its ROLLBACK tag.
-  if (name !== "node-postgres") caughtErrorTests(rig);
+  if (name !== "node-postgres") caughtErrorTests(fixture);
 });
 
 describe("libraries whose internals have changed", () => {
-  changedLibraryTests(new Rig(() => database, libraries["Kysely"]!));
+  changedLibraryTests(new Fixture(() => database, libraries["Kysely"]!));
 });
 
-describe("single cases", () => {
-  const rig = new Rig(() => database, libraries["TypeORM"]!);
-  outboxFormatTests(rig);
+describe("library-specific cases", () => {
+  const fixture = new Fixture(() => database, libraries["TypeORM"]!);
+  outboxFormatTests(fixture);
 
   test("a TypeORM query runner is a transaction only once it has started one", async () => {
-    const runner = (rig.library.db as DataSource).createQueryRunner();
+    const runner = (fixture.library.db as DataSource).createQueryRunner();
     onTestFinished(() => runner.release());
-    await expect(inbox.apply(runner.manager, event, rig.insert)).rejects.toThrow(TypeError);
+    await expect(inbox.apply(runner.manager, event, fixture.insert)).rejects.toThrow(TypeError);
     await runner.startTransaction();
-    await inbox.apply(runner, event, (tx) => rig.insert(tx.manager));
+    await inbox.apply(runner, event, (tx) => fixture.insert(tx.manager));
     await runner.commitTransaction();
-    expect(await rig.state()).toEqual([["e"], 1]);
+    expect(await fixture.effectsAndRecordCount()).toEqual([["e"], 1]);
   });
 
   test.each(["raise 23505", "defer 23505"])("Knex's commit() throws after %s", async (id) => {
-    const library = await libraries["Knex"]!(rig.place);
+    const library = await libraries["Knex"]!(fixture.connection);
     onTestFinished(() => library.close().then(ignore));
     const tx = await (library.db as Knex).transaction();
-    await rig.apply(tx, ignore);
+    await fixture.apply(tx, ignore);
     await library.insert(tx, id).then(ignore, ignore);
     await expect(tx.commit()).rejects.toMatchObject({ code: id.startsWith("raise") ? "25P02" : "23505" });
-    expect(await rig.state()).toEqual([[], 0]);
+    expect(await fixture.effectsAndRecordCount()).toEqual([[], 0]);
   });
 
-  test("rejects Drizzle over an idle connection, and values that are no database", async () => {
-    const client = await rig.observer.connect();
+  test("run and apply reject Drizzle over an idle connection, and values that are not a database", async () => {
+    const client = await fixture.observer.connect();
     onTestFinished(() => client.release());
-    for (const db of [drizzle(client), undefined, "postgres://", {}, Promise.resolve(rig.observer)]) {
-      await expect(inbox.run(db as never, event, rig.insert)).rejects.toThrow(/^inbox: run .*requires/);
-      await expect(rig.apply(db as never, rig.insert)).rejects.toThrow(/^inbox: apply requires/);
+    for (const db of [drizzle(client), undefined, "postgres://", {}, Promise.resolve(fixture.observer)]) {
+      await expect(inbox.run(db as never, event, fixture.insert)).rejects.toThrow(/^inbox: run .*requires/);
+      await expect(fixture.apply(db as never, fixture.insert)).rejects.toThrow(/^inbox: apply requires/);
     }
   });
 
   test("createTables does not wait for the writers of existing tables", async () => {
-    const result = await rig.run(async (tx) => {
+    const result = await fixture.run(async (tx) => {
       await outbox.write(tx, { key: "k" });
-      await Promise.all([inbox.createTables(rig.library.db), outbox.createTables(rig.library.db)]);
+      await Promise.all([inbox.createTables(fixture.library.db), outbox.createTables(fixture.library.db)]);
     });
     expect(result.decision).toBe("GRANTED");
   });
 
   test("an Executor connects another library", async () => {
-    const { options, ...place } = rig.place;
-    const sql = postgres({ ...place, connection: { options } });
+    const { options, ...connection } = fixture.connection;
+    const sql = postgres({ ...connection, connection: { options } });
     onTestFinished(() => sql.end());
     const executor: Executor<{ inner: postgres.TransactionSql }> = {
       runTransaction: (work) => sql.begin((inner) => work({ inner })),
@@ -92,6 +92,8 @@ describe("single cases", () => {
         await outbox.write(tx, { id: "out" });
       });
     }
-    expect([await rig.state(), await rig.column("SELECT id FROM warifu_outbox")]).toEqual([[["e"], 1], ["out"]]);
+    expect([
+      await fixture.effectsAndRecordCount(), await fixture.column("SELECT id FROM warifu_outbox"),
+    ]).toEqual([[["e"], 1], ["out"]]);
   });
 });

@@ -6,11 +6,11 @@ import type { BatchClaimRequest } from "../../src/gen/warifu/v1/claim_pb.js";
 import { type ClientOptions, type Description, createClient } from "../../src/index.js";
 import { tracing } from "../../src/otel.js";
 import { createMemoryServer } from "../../src/testing.js";
-import { Rig, event } from "./rig.js";
+import { Harness, event } from "./harness.js";
 
 const traceId = "0af7651916cd43dd8448eb211c80319c";
 
-function recording(options: ClientOptions = {}) {
+function recordingClient(options: ClientOptions = {}) {
   const { transport, apiKey } = createMemoryServer();
   const batches: (readonly [worker: string, traceId: string])[][] = [];
   const client = createClient({
@@ -31,11 +31,13 @@ function recording(options: ClientOptions = {}) {
 }
 
 test("claims in one batch keep their own traces", async () => {
-  const rig = new Rig();
-  const { client, batches } = recording({ worker: "pod-é", tracing: tracing({ tracerProvider: rig.provider }), batching: { senders: 1 } });
+  const harness = new Harness();
+  const { client, batches } = recordingClient({
+    worker: "pod-é", tracing: tracing({ tracerProvider: harness.provider }), batching: { senders: 1 },
+  });
   await Promise.all([client.claim(event("a")), client.claim(event("b")), client.claim(event("c")), client.claim(event("d"), { traceId })]);
   await client.close();
-  const traces = rig.all("warifu claim").map((span) => span.spanContext().traceId);
+  const traces = harness.spansNamed("warifu claim").map((span) => span.spanContext().traceId);
   expect(batches.length).toBeLessThan(4);
   expect(batches.flat()).toEqual([...traces.slice(0, 3), traceId].map((id) => ["pod-é", id]));
 });
@@ -46,7 +48,7 @@ test.each([
   [{ operation: {}, reference: 17 }, { operation: "", reference: "17" }],
   [null, undefined],
 ])("description %# is repaired, and never fails the claim", async (description, want) => {
-  const { client } = recording();
+  const { client } = recordingClient();
   const described = { ...event("a"), description: description as Description }; // cast: as from an untyped caller
   expect((await client.claim(described)).decision).toBe("GRANTED");
   expect((await client.lookup(described.consumer, "a")).description).toEqual(want);
@@ -54,7 +56,7 @@ test.each([
 });
 
 test("an invalid trace ID is rejected before it is sent", async () => {
-  const { client, batches } = recording();
+  const { client, batches } = recordingClient();
   await expect(client.claim(event("a"), { traceId: "abc" })).rejects.toMatchObject({ kind: "INVALID", field: "history_trace_id" });
   await client.close();
   expect(batches).toEqual([]);
@@ -66,7 +68,7 @@ test.each([
   [`00-${"0".repeat(32)}-b7ad6b7169203331-01`, ""],
   ["garbage", ""],
 ])("the middleware passes on the ID in traceparent %s", async (traceparent, want) => {
-  const { client, batches } = recording();
+  const { client, batches } = recordingClient();
   const handler = idempotent({ backend: client, consumer: "orders", principal: () => "acme" }, () => new Response("done"));
   const response = await handler(new Request("http://service/orders", { method: "POST", headers: { "Idempotency-Key": "k", traceparent } }));
   await client.close();
@@ -74,11 +76,11 @@ test.each([
 });
 
 test.each(["é".repeat(64) + "x", "a\0", "\ud800"])("the worker name %j is rejected", (worker) => {
-  expect(() => recording({ worker })).toThrow(TypeError);
+  expect(() => recordingClient({ worker })).toThrow(TypeError);
 });
 
 test("a worker name may have 128 bytes", async () => {
-  const { client } = recording({ worker: "é".repeat(64) });
+  const { client } = recordingClient({ worker: "é".repeat(64) });
   expect((await client.claim(event("a"))).decision).toBe("GRANTED");
   await client.close();
 });

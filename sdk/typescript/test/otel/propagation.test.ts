@@ -1,30 +1,36 @@
-/** Which spans a request belongs to, and what the server is told: tables. */
+/** Tests how a batch request picks its parent span and links, and which trace headers it sends. */
 
 import { INVALID_SPAN_CONTEXT, type SpanContext, createTraceState } from "@opentelemetry/api";
 import { describe, expect, test } from "vitest";
 import { headersOf, linksMax, relate } from "../../src/otel/propagation.js";
 
-function sc(id: number, traceFlags: number): SpanContext {
+function spanContext(id: number, traceFlags: number): SpanContext {
   const hex = id.toString(16);
   return { traceId: hex.padStart(32, "0"), spanId: hex.padStart(16, "0"), traceFlags };
 }
 
-const none = INVALID_SPAN_CONTEXT;
-const [off, off2, on, on2, on3] = [sc(1, 0), sc(2, 0), sc(3, 1), sc(4, 1), sc(5, 1)];
-// An ID of this request's own trace and one that is only marked as random.
-const [random, randomOn] = [sc(6, 2), sc(7, 3)];
+const invalid = INVALID_SPAN_CONTEXT;
+const [unsampled, unsampled2, sampled, sampled2, sampled3] = [
+  spanContext(1, 0), spanContext(2, 0), spanContext(3, 1), spanContext(4, 1), spanContext(5, 1),
+];
+// Trace flag 1 means sampled. Flag 2 only marks the trace ID as random.
+const [random, randomSampled] = [spanContext(6, 2), spanContext(7, 3)];
 
-describe("relate", () => {
+describe("relate makes the first sampled span the parent, and links the other sampled ones", () => {
+  // Columns: name, the spans of the calls in a batch, the expected parent and the expected links.
   test.each<[string, (SpanContext | undefined)[], SpanContext | undefined, SpanContext[]]>([
-    ["nothing", [], undefined, []],
-    ["none", [none, undefined, none], undefined, []],
-    ["one", [on], on, []],
-    ["all sampled", [on, on2, on3], on, [on2, on3]],
-    ["none sampled", [none, off, off2], off, []],
-    ["the sampled one is parent", [off, off2, on], on, []],
-    ["the sampled ones are linked", [off, on, none, off2, undefined, on2, on3], on, [on2, on3]],
-    ["random is not sampled", [random, on, randomOn], on, [randomOn]],
-    ["too many", Array.from({ length: 500 }, () => on), on, Array.from({ length: linksMax }, () => on)],
+    ["no spans", [], undefined, []],
+    ["only invalid spans", [invalid, undefined, invalid], undefined, []],
+    ["one sampled span", [sampled], sampled, []],
+    ["all sampled", [sampled, sampled2, sampled3], sampled, [sampled2, sampled3]],
+    ["none sampled", [invalid, unsampled, unsampled2], unsampled, []],
+    ["the sampled one is parent", [unsampled, unsampled2, sampled], sampled, []],
+    [
+      "the sampled ones are linked", [unsampled, sampled, invalid, unsampled2, undefined, sampled2, sampled3], sampled,
+      [sampled2, sampled3],
+    ],
+    ["the random flag does not count as sampled", [random, sampled, randomSampled], sampled, [randomSampled]],
+    ["links are capped", Array.from({ length: 500 }, () => sampled), sampled, Array.from({ length: linksMax }, () => sampled)],
   ])("%s", (_, items, parent, links) => {
     const related = relate(items);
     expect(related.parent).toBe(parent);
@@ -32,16 +38,22 @@ describe("relate", () => {
   });
 });
 
-describe("headersOf", () => {
+describe("headersOf writes W3C trace context headers", () => {
   const traceparent = (flags: string): string => `00-${"0".repeat(31)}3-${"0".repeat(15)}3-${flags}`;
 
   test.each<[string, SpanContext, Record<string, string>]>([
-    ["none", none, {}],
-    ["sampled", sc(3, 1), { traceparent: traceparent("01") }],
-    ["not sampled", sc(3, 0), { traceparent: traceparent("00") }],
-    ["unknown flags", sc(3, 0xff), { traceparent: traceparent("03") }],
-    ["a state", { ...sc(3, 1), traceState: createTraceState("a=1,b=2") }, { traceparent: traceparent("01"), tracestate: "a=1,b=2" }],
-    ["an empty state", { ...sc(3, 1), traceState: createTraceState("") }, { traceparent: traceparent("01") }],
+    ["an invalid context has none", invalid, {}],
+    ["sampled", spanContext(3, 1), { traceparent: traceparent("01") }],
+    ["not sampled", spanContext(3, 0), { traceparent: traceparent("00") }],
+    ["unknown flags are cleared", spanContext(3, 0xff), { traceparent: traceparent("03") }],
+    [
+      "with a trace state", { ...spanContext(3, 1), traceState: createTraceState("a=1,b=2") },
+      { traceparent: traceparent("01"), tracestate: "a=1,b=2" },
+    ],
+    [
+      "an empty trace state is omitted", { ...spanContext(3, 1), traceState: createTraceState("") },
+      { traceparent: traceparent("01") },
+    ],
   ])("%s", (_, context, headers) => {
     expect(headersOf(context)).toEqual(headers);
   });

@@ -1,4 +1,4 @@
-/** What `npm pack` makes, in an empty project: it installs, loads, type-checks, and the README's program does what it says. */
+/** Installs the output of `npm pack` in an empty project, and checks that it loads, type-checks and runs the README's program. */
 
 import { existsSync, readFileSync } from "node:fs";
 import { mkdir, readFile } from "node:fs/promises";
@@ -15,7 +15,7 @@ const read = (path: string): string => readFileSync(join(root, path), "utf8");
 
 const manifest = manifestOf(root);
 const subpaths = Object.keys(manifest.exports).filter((subpath) => subpath !== "./package.json");
-/** What is of use only on top of a peer, and loads it. */
+/** The subpaths that load a peer dependency, and those peers. */
 const peerOf: Readonly<Record<string, readonly string[]>> = {
   "./jetstream": ["@nats-io/jetstream", "@nats-io/transport-node"],
   "./jwt": ["jose"],
@@ -24,12 +24,12 @@ const peerOf: Readonly<Record<string, readonly string[]>> = {
   "./sqs": ["@aws-sdk/client-sqs"],
 };
 const specifiers = subpaths.filter((subpath) => !(subpath in peerOf)).map((subpath) => `@warifu/client${subpath.slice(1)}`);
-/** What only servers can load. */
-const forServers = new Set(["./express", "./fastify", "./node", "./pg", "./rabbitmq", "./sqs", "./testing/dev"]);
+/** The subpaths that may import Node modules. */
+const nodeOnlySubpaths = new Set(["./express", "./fastify", "./node", "./pg", "./rabbitmq", "./sqs", "./testing/dev"]);
 
 let project: Project;
 let server: DevServer;
-/** What the tarball holds. */
+/** The paths in the tarball. */
 let packed: readonly string[];
 let tarballPath: string;
 beforeAll(async () => {
@@ -49,7 +49,7 @@ beforeAll(async () => {
 describe("the package", () => {
   claimAndReplayTests(() => project);
 
-  test("holds what was built and what it is licensed under, and nothing else", () => {
+  test("contains only the build, the license, the README and package.json", () => {
     const others = packed.filter((path) => !/^dist\/[\w/.-]+\.[cm](js|d\.ts|ts)$/.test(path));
     expect(others.sort()).toEqual(["LICENSE", "README.md", "package.json"]);
     expect(read("LICENSE")).toBe(read("../../LICENSE"));
@@ -84,35 +84,36 @@ describe("the package", () => {
   });
 
   test("every subpath is documented", () => {
-    // The file is ours.
     const { entryPoints } = JSON.parse(read("typedoc.json")) as { readonly entryPoints: readonly string[] };
     expect(entryPoints).toHaveLength(subpaths.length);
     expect(entryPoints.filter((source) => !existsSync(join(root, source)))).toEqual([]);
   });
 
-  test("every subpath but those of a peer loads without any, as a module and by require, with the same names", async () => {
-    await project.write("all.mjs", loaded("await import"));
-    await project.write("all.cjs", loaded("require"));
+  test("every subpath without a peer loads by import and by require, with the same exports", async () => {
+    await project.write("all.mjs", listExportsScript("await import"));
+    await project.write("all.cjs", listExportsScript("require"));
     const [modules, required] = await Promise.all(["all.mjs", "all.cjs"].map((file) => project.run(process.execPath, [file])));
     expect(modules).toBe(required);
     expect(modules!.split("\n").filter((line) => line.endsWith("[]"))).toEqual([]);
   });
 });
 
-function loaded(how: string): string {
+function listExportsScript(load: string): string {
   return specifiers
-    .map((name) => `console.log(${JSON.stringify(name)}, JSON.stringify(Object.keys(${how}(${JSON.stringify(name)})).filter((key) => key !== "default" && key !== "module.exports").sort()));\n`)
+    .map((name) => `console.log(${JSON.stringify(name)}, JSON.stringify(Object.keys(${load}(${JSON.stringify(name)})).filter((key) => key !== "default" && key !== "module.exports").sort()));\n`)
     .join("");
 }
 
 describe("built files", () => {
-  test.each(subpaths)("%s imports what may be installed and nothing of Node's where that is missing", async (subpath) => {
+  test.each(subpaths)("%s imports only declared packages, and Node modules only if it is Node-only", async (subpath) => {
     const allowed = new RegExp(`^(${[...Object.keys(manifest.dependencies), ...(peerOf[subpath] ?? [])].join("|")})(/|$)`);
     for (const format of ["mjs", "cjs"]) {
       const name = subpath === "." ? "index" : subpath.slice(2);
-      const foreign = await imports(join(root, `dist/${name}.${format}`));
-      const wrong = [...foreign].filter((from) => !allowed.test(from) && !(forServers.has(subpath) && mayServersImport(from)));
-      expect(wrong, format).toEqual([]);
+      const external = await imports(join(root, `dist/${name}.${format}`));
+      const forbidden = [...external].filter(
+        (from) => !allowed.test(from) && !(nodeOnlySubpaths.has(subpath) && mayServersImport(from)),
+      );
+      expect(forbidden, format).toEqual([]);
     }
   });
 });
@@ -121,7 +122,7 @@ function mayServersImport(name: string): boolean {
   return name.startsWith("node:") || name === "@connectrpc/connect-node";
 }
 
-/** What a built file imports from elsewhere, with all that it imports of ours. */
+/** Returns the external modules that a built file imports, directly or through other built files. */
 async function imports(file: string, seen = new Set<string>()): Promise<Set<string>> {
   const found = new Set<string>();
   if (seen.has(file)) return found;
@@ -134,11 +135,11 @@ async function imports(file: string, seen = new Set<string>()): Promise<Set<stri
   return found;
 }
 
-describe("somebody else's compiler", () => {
-  // Every declaration is checked but those of the language.
+describe("an application's TypeScript compiler", () => {
+  // Check every declaration file except TypeScript's default libraries.
   const checked = { skipLibCheck: false, skipDefaultLibCheck: true, types: [] };
   const strict = { ...checked, strict: true, exactOptionalPropertyTypes: true, noEmit: true, target: "ES2022" };
-  // What `await using` needs is brought along.
+  // No ESNext.Disposable: the package must declare what `await using` needs.
   const lib = ["ES2022", "DOM", "DOM.Iterable"];
   const tsc = join(root, "node_modules/typescript/bin/tsc");
   const consumer = readFileSync(new URL("consumers/consumer.ts", import.meta.url), "utf8");
@@ -146,7 +147,7 @@ describe("somebody else's compiler", () => {
   test.concurrent.each([
     ["node16", ["consumer.mts", "consumer.cts"]],
     ["bundler", ["consumer.ts"]],
-  ] as const)("takes the types, resolved as %s", async (moduleResolution, files) => {
+  ] as const)("accepts the declarations with moduleResolution %s", async (moduleResolution, files) => {
     const module = moduleResolution === "bundler" ? "ESNext" : "Node16";
     for (const file of files) await project.write(file, consumer);
     const config = `tsconfig.${moduleResolution}.json`;
@@ -161,8 +162,10 @@ describe("the README", () => {
     expect(program!.split("\n").filter((line) => line.trim() !== "").length).toBeLessThanOrEqual(20);
     await project.write("first.mjs", program!);
     const env = { WARIFU_URL: server.url, WARIFU_API_KEY: server.apiKey };
-    const promised = [...script!.matchAll(/^node first\.mjs\n((?:# .*\n)+)/gm)].map(([, lines]) => lines!.replaceAll("# ", ""));
-    expect(promised).toHaveLength(2);
-    for (const lines of promised) expect(await project.run(process.execPath, ["first.mjs"], env)).toBe(lines);
+    const expectedOutputs = [
+      ...script!.matchAll(/^node first\.mjs\n((?:# .*\n)+)/gm),
+    ].map(([, lines]) => lines!.replaceAll("# ", ""));
+    expect(expectedOutputs).toHaveLength(2);
+    for (const lines of expectedOutputs) expect(await project.run(process.execPath, ["first.mjs"], env)).toBe(lines);
   });
 });

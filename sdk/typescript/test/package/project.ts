@@ -1,4 +1,4 @@
-/** An empty project of somebody else's to install the package into. */
+/** An empty application project to install the package into. */
 
 import { execFile } from "node:child_process";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -27,7 +27,7 @@ export async function newProject(): Promise<Project> {
       const { stdout } = await exec(program, args, { cwd: folder, env: { ...process.env, ...env } });
       return stdout;
     } catch (error) {
-      // What it printed says more than that it failed.
+      // Include the output, which explains the failure.
       const { stdout, stderr } = error as { stdout?: string; stderr?: string };
       throw new Error(`${program} ${args.join(" ")}:\n${stdout ?? ""}${stderr ?? ""}`, { cause: error });
     }

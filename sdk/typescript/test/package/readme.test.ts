@@ -1,4 +1,4 @@
-/** Every block of TypeScript in the documents, by the compiler, against what was built. */
+/** Type-checks every TypeScript code block in the READMEs and docs against the built package. */
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,8 +6,8 @@ import ts from "typescript";
 import { expect, test } from "vitest";
 import { mustBeBuilt, root } from "../built.js";
 
-/** What a reader has already; a block's own names go before. */
-const world = `
+/** Names that code blocks may use without declaring them. A block's own declarations shadow them. */
+const ambientDeclarations = `
   declare const createClient: typeof import("@warifu/client").createClient;
   declare const client: import("@warifu/client").Client;
   declare const event: import("@warifu/client").WarifuEvent;
@@ -29,18 +29,18 @@ const world = `
 
 const options: ts.CompilerOptions = {
   target: ts.ScriptTarget.ES2022,
-  lib: ["lib.es2022.d.ts", "lib.esnext.disposable.d.ts"], // the DOM has an `event` of its own, and takes seconds
+  lib: ["lib.es2022.d.ts", "lib.esnext.disposable.d.ts"], // the DOM library declares its own `event`, and takes seconds to load
   module: ts.ModuleKind.NodeNext,
   types: ["node"],
   strict: true,
-  noImplicitReturns: true, // a switch without one of its cases
+  noImplicitReturns: true, // catches a switch that misses a case
   exactOptionalPropertyTypes: true,
   noEmit: true,
-  // The declarations are checked by the test of the package.
+  // package.test.ts checks the declarations.
   skipLibCheck: true,
 };
 
-/** Each block as a file in the package's folder, where the package's own name leads to what was built. */
+/** Returns each block as a virtual file in the package's directory, where the package's name resolves to the build. */
 function blocksOf(document: string): Map<string, string> {
   const text = readFileSync(join(root, document), "utf8");
   const found = new Map<string, string>();
@@ -53,7 +53,7 @@ function blocksOf(document: string): Map<string, string> {
   return found;
 }
 
-/** Imports stay outside; the rest may await, and may return. Lines are those of the document. */
+/** Wraps all but the imports in an async function, so that a block may await and return. Line numbers match the document. */
 function asModule(code: string, line: number): string {
   const [, imports, rest] = /^((?:import .*\n)*)([^]*)$/.exec(code)!;
   return `${"\n".repeat(line - 1)}${imports!}export async function block() { ${rest!} }\n`;
@@ -62,22 +62,24 @@ function asModule(code: string, line: number): string {
 const guides = readdirSync(join(root, "../../docs"), { encoding: "utf8", recursive: true }).filter((name) => name.endsWith(".md"));
 const documents = ["README.md", "../../README.md", ...guides.map((name) => `../../docs/${name}`)];
 
-test("blocks of the documents compile", () => {
+test("every TypeScript block in the documentation compiles", () => {
   mustBeBuilt();
   const files = new Map(documents.flatMap((document) => [...blocksOf(document)]));
   expect(files.size).toBeGreaterThanOrEqual(10);
-  files.set(join(root, "world.d.ts"), world);
+  files.set(join(root, "ambient.d.ts"), ambientDeclarations);
   const disk = ts.createCompilerHost(options);
   const host: ts.CompilerHost = {
     ...disk,
     fileExists: (name) => files.has(name) || disk.fileExists(name),
     readFile: (name) => files.get(name) ?? disk.readFile(name),
-    getSourceFile: (name, how, ...rest) => {
+    getSourceFile: (name, languageVersion, ...rest) => {
       const text = files.get(name);
-      return text === undefined ? disk.getSourceFile(name, how, ...rest) : ts.createSourceFile(name, text, how);
+      return text === undefined
+        ? disk.getSourceFile(name, languageVersion, ...rest)
+        : ts.createSourceFile(name, text, languageVersion);
     },
   };
   const program = ts.createProgram([...files.keys()], options, host);
-  const said = ts.getPreEmitDiagnostics(program).map((each) => ts.formatDiagnostic(each, host));
-  expect(said.join("")).toBe("");
+  const diagnostics = ts.getPreEmitDiagnostics(program).map((each) => ts.formatDiagnostic(each, host));
+  expect(diagnostics.join("")).toBe("");
 });

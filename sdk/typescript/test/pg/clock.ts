@@ -2,7 +2,7 @@
 
 import type pg from "pg";
 import { expect, test } from "vitest";
-import { hour, inbox, type OpenShop, type Shop } from "./shop.js";
+import { hour, newInbox, type OpenShop, type Shop } from "./shop.js";
 import { event } from "./stock.js";
 
 /** Commits a transaction in which PostgreSQL's now() is off by an interval. */
@@ -17,10 +17,10 @@ async function shifted<T>(shop: Shop, interval: string, use: (tx: pg.PoolClient)
 export function clockTests(open: OpenShop): void {
   test.each([["0", "1 day"], ["-1 day", "0"]])("a record written at %s and swept at %s keeps its retention", async (written, swept) => {
     const shop = await open();
-    await shifted(shop, written, (tx) => inbox().apply(tx, event("E1", 0), () => undefined));
-    expect(await shifted(shop, swept, (tx) => inbox().sweep(tx))).toBe(0);
-    await shop.age();
-    expect(await shifted(shop, swept, (tx) => inbox().sweep(tx))).toBe(1);
+    await shifted(shop, written, (tx) => newInbox().apply(tx, event("E1", 0), () => undefined));
+    expect(await shifted(shop, swept, (tx) => newInbox().sweep(tx))).toBe(0);
+    await shop.ageRecordsByADay();
+    expect(await shifted(shop, swept, (tx) => newInbox().sweep(tx))).toBe(1);
   });
 
   test.each([
@@ -33,8 +33,8 @@ export function clockTests(open: OpenShop): void {
   ])("at %s, an event time of %d hours gives %o", async (clock, hours, want, records) => {
     const shop = await open();
     const timed = { ...event("E1", 0), time: new Date(Date.now() + hours * hour) };
-    const applying = shifted(shop, clock, (tx) => inbox().apply(tx, timed, () => undefined));
+    const applying = shifted(shop, clock, (tx) => newInbox().apply(tx, timed, () => undefined));
     expect(await applying.catch((error: unknown) => error)).toMatchObject(want);
-    await shop.want(100, records);
+    await shop.expectQuantityAndRecords(100, records);
   });
 }

@@ -9,7 +9,7 @@ import { statementsOf } from "../../src/pg/statements.js";
 const day = 86_400_000;
 const hour = 3_600_000;
 
-test("a configuration at its limits", () => {
+test("a configuration at its limits is accepted", () => {
   const config: InboxConfig = {
     redeliveryWindowMs: 400 * day,
     retentionMs: 400 * day,
@@ -31,20 +31,23 @@ test.each<[InboxConfig, readonly string[]]>([
     { redeliveryWindowMs: 1, table: "Seen", maxBody: -1, attempts: 101, sweepEveryMs: 0, sweepBatch: 10_001 },
     ['table "Seen"', "redeliveryWindowMs", "maxBody", "attempts", "sweepEveryMs", "sweepBatch"],
   ],
-])("everything that is wrong is said at once: %j", (config, says) => {
-  const make = (): Inbox => createInbox(config);
-  expect(make).toThrow(TypeError);
-  for (const text of says) expect(make).toThrow(text);
+])("one error lists every invalid setting: %j", (config, expectedTexts) => {
+  const create = (): Inbox => createInbox(config);
+  expect(create).toThrow(TypeError);
+  for (const text of expectedTexts) expect(create).toThrow(text);
 });
 
-test("tenants and dialects that there are none of", () => {
+test("invalid tenant names and unknown dialects are rejected", () => {
   const inbox = createInbox({ redeliveryWindowMs: hour });
   for (const name of ["", "a b", "x".repeat(129)]) expect(() => inbox.forTenant(name)).toThrow("field tenant must be");
-  for (const dialect of ["oracle", "", "toString"]) expect(() => ddl(dialect as Dialect)).toThrow("must be postgres or cockroach"); // what JavaScript's callers may say
+  // Plain JavaScript can pass these.
+  for (const dialect of ["oracle", "", "toString"]) expect(() => ddl(dialect as Dialect)).toThrow(
+    "must be postgres or cockroach",
+  );
 });
 
-/** Where the time comes as text here, and as the driver has it in Go. */
-const times: Readonly<Record<string, string>> = {
+/** Maps our SQL to the Go SDK's. We select times, numbers and bytes as text, and Go uses the driver's types. */
+const goEquivalents: Readonly<Record<string, string>> = {
   " floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms": " recorded_at",
   " floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms": " now()",
   "(coalesce(": "coalesce(",
@@ -55,16 +58,16 @@ const times: Readonly<Record<string, string>> = {
   "omitted::TEXT AS omitted": "omitted",
 };
 
-test("the statements are those of the Go SDK, but for the form of times and numbers", () => {
+test("the SQL matches the Go SDK's, except for casts to text", () => {
   const { forget, recorded, countAdd, countDelete, ...shared } = statementsOf("warifu_inbox");
-  for (const [name, own] of Object.entries({ add: countAdd, delete: countDelete })) {
-    expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(own);
+  for (const [name, ours] of Object.entries({ add: countAdd, delete: countDelete })) {
+    expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(ours);
   }
   const files: Record<string, string> = { lock: "lock.postgres", sweepScan: "sweep_scan" };
-  for (const [name, own] of Object.entries(shared)) {
+  for (const [name, ours] of Object.entries(shared)) {
     const file = new URL(`../../../go/inbox/sql/postgres/queries/${files[name] ?? name}.sql`, import.meta.url);
     const theirs = readFileSync(file, "utf8").replace(/^--.*\n/gm, "").trim();
-    const same = Object.entries(times).reduce((text, [from, to]) => text.replace(from, to), own);
+    const same = Object.entries(goEquivalents).reduce((text, [from, to]) => text.replace(from, to), ours);
     expect([name, same.replace(/\s+/g, " ")]).toEqual([name, theirs.replace(/\s+/g, " ")]);
   }
   expect(recorded).toContain("WHERE key_hash = $1");
@@ -75,14 +78,14 @@ test("the statements are those of the Go SDK, but for the form of times and numb
   }
 });
 
-test("another table's name is in every statement, and changes nothing else", () => {
+test("a custom table name replaces the default in every statement", () => {
   const other = statementsOf("app.seen");
   for (const [name, text] of Object.entries(statementsOf("warifu_inbox"))) {
     expect(other[name as keyof typeof other]).toBe(text.replaceAll("warifu_inbox", "app.seen"));
   }
 });
 
-test("node-postgres fits, and a handler is given its own client", () => {
+test("node-postgres types are assignable, and a handler gets its pool's client type", () => {
   expectTypeOf<pg.Pool>().toExtend<Queryable>();
   expectTypeOf<pg.Client>().toExtend<TransactionClient>();
   expectTypeOf<pg.PoolClient>().toExtend<PooledClient>();

@@ -12,8 +12,8 @@ function digests(...pairs: readonly string[]): readonly Digest[] {
   return pairs.flatMap((scheme, i) => (i % 2 === 0 ? [{ scheme, value: utf8(pairs[i + 1] ?? "") }] : []));
 }
 
-/** The field that a check refuses. */
-function fieldOf(check: () => void): string | undefined {
+/** Returns the field of the INVALID error that `check` throws, or undefined if it passes. */
+function invalidField(check: () => void): string | undefined {
   try {
     check();
   } catch (error) {
@@ -23,25 +23,25 @@ function fieldOf(check: () => void): string | undefined {
   return undefined;
 }
 
-describe("agree, as the service has it", () => {
+describe("digestsMatch follows the server's rule", () => {
   test.each<[string, readonly Digest[], readonly Digest[], boolean]>([
-    ["neither", [], [], true],
+    ["neither side has digests", [], [], true],
     ["same", digests("a", "1"), digests("a", "1"), true],
     ["different", digests("a", "1"), digests("a", "2"), false],
-    ["only kept", digests("a", "1"), [], false],
-    ["only given", [], digests("a", "1"), false],
+    ["only the record has digests", digests("a", "1"), [], false],
+    ["only the delivery has digests", [], digests("a", "1"), false],
     ["none in common", digests("a", "1"), digests("b", "1"), false],
     ["one in common", digests("a", "1", "b", "2"), digests("b", "2", "c", "3"), true],
     ["one agrees, one differs", digests("a", "1", "b", "2"), digests("a", "1", "b", "3"), false],
-    ["schemes are bytes", digests("A", "1"), digests("a", "1"), false],
-    ["a name of JavaScript's own", digests("__proto__", "1"), digests("__proto__", "1"), true],
-    ["nothing is inherited", digests("a", "1"), digests("a", "1", "constructor", "2"), true],
-    ["bytes", digests('<&>"', "\0\x7f"), digests('<&>"', "\0\x7f"), true],
-  ])("%s", (_, kept, given, want) => {
-    expect(digestsMatch(encodeDigests(kept), given)).toBe(want);
+    ["scheme names are case-sensitive", digests("A", "1"), digests("a", "1"), false],
+    ["a scheme named __proto__", digests("__proto__", "1"), digests("__proto__", "1"), true],
+    ["a scheme named constructor is not found on the prototype", digests("a", "1"), digests("a", "1", "constructor", "2"), true],
+    ["special characters", digests('<&>"', "\0\x7f"), digests('<&>"', "\0\x7f"), true],
+  ])("%s", (_, stored, delivered, want) => {
+    expect(digestsMatch(encodeDigests(stored), delivered)).toBe(want);
   });
 
-  test.each(["", "[]", "{", '{"a":1}', "null", '"a"'])("%j is not read as digests", (text) => {
+  test.each(["", "[]", "{", '{"a":1}', "null", '"a"'])("throws on the malformed stored digests %j", (text) => {
     expect(() => digestsMatch(text, [])).toThrow();
   });
 });
@@ -68,8 +68,8 @@ test.each<[string | undefined, WarifuEvent]>([
   ["digests.scheme", { consumer: "a", id: "a", digests: digests("\udc00", "1") }],
   ["digests.value", { consumer: "a", id: "a", digests: digests("a", "") }],
   ["digests.value", { consumer: "a", id: "a", digests: digests("a", long(65)) }],
-])("an event is refused for its %s", (field, event) => {
-  expect(fieldOf(() => checkEvent(event))).toBe(field);
+])("checkEvent reports the invalid field: %s", (field, event) => {
+  expect(invalidField(() => checkEvent(event))).toBe(field);
 });
 
 const metadata = (n: number): Record<string, string> => Object.fromEntries(Array.from({ length: n }, (_, i) => [String(i), ""]));
@@ -84,27 +84,27 @@ test.each<[string | undefined, Completion]>([
   ["metadata", { metadata: { ü: "x".repeat(4095) } }],
   ["metadata", { metadata: { a: "\ud800" } }],
   ["result", { body: "\ud800" }],
-  // What JavaScript's callers may return.
+  // Plain JavaScript can return these.
   ["result", JSON.parse('{"body":{"order":7}}') as Completion],
   ["result", JSON.parse('{"body":7}') as Completion],
   ["result", JSON.parse('{"body":[1]}') as Completion],
   [undefined, JSON.parse('{"body":null}') as Completion],
   [undefined, { body: Buffer.from("a") }],
-])("a completion is refused for its %s", (field, completion) => {
-  expect(fieldOf(() => checkCompletion(completion))).toBe(field);
+])("checkCompletion reports the invalid field: %s", (field, completion) => {
+  expect(invalidField(() => checkCompletion(completion))).toBe(field);
 });
 
-test("an event's time, to the millisecond", () => {
+test("the limits on an event's time are exact to the millisecond, with five minutes for skew", () => {
   const now = Date.UTC(2026, 4, 1, 12);
   const [minute, hour] = [60_000, 3_600_000];
-  const old = (ms: number): boolean => isTooOld(new Date(now + ms), now, hour);
+  const isTooOldAt = (ms: number): boolean => isTooOld(new Date(now + ms), now, hour);
   expect(isTooOld(undefined, now, hour)).toBe(false);
-  expect([old(0), old(5 * minute), old(-55 * minute + 1)]).toEqual([false, false, false]);
-  expect([old(-55 * minute), old(-2 * hour)]).toEqual([true, true]);
-  expect(fieldOf(() => old(5 * minute + 1))).toBe("event_time");
+  expect([isTooOldAt(0), isTooOldAt(5 * minute), isTooOldAt(-55 * minute + 1)]).toEqual([false, false, false]);
+  expect([isTooOldAt(-55 * minute), isTooOldAt(-2 * hour)]).toEqual([true, true]);
+  expect(invalidField(() => isTooOldAt(5 * minute + 1))).toBe("event_time");
 });
 
-test("keys and maps are the bytes that the Go SDK writes", async () => {
+test("key hashes and encoded maps match the Go SDK's bytes", async () => {
   const hash = await keyHash("t", { consumer: "stock", id: "E42" });
   expect(Buffer.from(hash).toString("hex")).toBe("f9c375e297c8290c842c73368191096f7dc730ca2fd7eed6734d3659c11f24e5");
   expect(encodeMap([["\uffff", "1"], ["\u{1f600}", "2"], ["10", "<&>"], ["9", "\u2028\t\u0001"]])).toBe(
@@ -112,7 +112,7 @@ test("keys and maps are the bytes that the Go SDK writes", async () => {
   );
 });
 
-describe("what cannot be read is an error, never absent or done", () => {
+describe("replay of a stored row", () => {
   const row = { digests: "{}", outcome: "1", omitted: "0", content_type: "", metadata: "", body: null, recorded_ms: "0" };
   const event: WarifuEvent = { consumer: "c", id: "e" };
 
@@ -125,12 +125,12 @@ describe("what cannot be read is an error, never absent or done", () => {
     ["omission", { omitted: "7" }],
     ["body", { body: "\\x00" }],
     ["not a valid time", { recorded_ms: "x" }],
-  ])("%s", (says, change) => {
+  ])("throws on a corrupt row: %s", (message, change) => {
     expect(replay(row, event).decision).toBe("DUPLICATE");
-    expect(() => replay({ ...row, ...change }, event)).toThrow(says);
+    expect(() => replay({ ...row, ...change }, event)).toThrow(message);
   });
 
-  test("a record without an outcome is in doubt, and other content is told nothing of what is stored", () => {
+  test("a row without an outcome is IN_DOUBT, and a MISMATCH does not reveal the stored result", () => {
     expect(replay({ ...row, outcome: "0" }, event)).toEqual({ decision: "IN_DOUBT", accepted: false, local: false, expiresAt: undefined, retryAfterMs: 0 });
     const other = replay({ ...row, digests: '{"a":"00"}', body: utf8("secret") }, { ...event, digests: digests("a", "1") });
     expect(other).toEqual({ decision: "MISMATCH", accepted: false, local: false, expiresAt: undefined });

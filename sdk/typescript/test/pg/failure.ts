@@ -6,7 +6,7 @@ import { dispositionOf } from "../../src/api/disposition.js";
 import { WarifuError } from "../../src/api/error.js";
 import { isRetryable } from "../../src/pg.js";
 import { addAttempts } from "../../src/pg/attempts.js";
-import { deliver, inbox, type OpenShop } from "./shop.js";
+import { deliver, newInbox, type OpenShop } from "./shop.js";
 import { event } from "./stock.js";
 
 const take = "UPDATE stock SET quantity = quantity - 1 WHERE item = 'item'";
@@ -15,7 +15,7 @@ const coded = (code: string): Error => Object.assign(new Error(code), { code });
 export function failureTests(open: OpenShop): void {
   test("ten hung handlers keep no lock and no connection of a pool of four", async () => {
     const shop = await open();
-    const pool = new pg.Pool({ ...shop.place, max: 4 });
+    const pool = new pg.Pool({ ...shop.connection, max: 4 });
     onTestFinished(() => pool.end());
     const kept: pg.PoolClient[] = [];
     const ids = Array.from({ length: 10 }, (_, i) => `E${String(i)}`);
@@ -27,11 +27,13 @@ export function failureTests(open: OpenShop): void {
         timeout.abort();
         await (i % 2 === 0 ? tx.query("SELECT pg_sleep(3600)") : new Promise(() => undefined));
       };
-      await expect(inbox().run(pool, event(id, -1), hang, { signal: timeout.signal })).rejects.toMatchObject({ kind: "CANCELED" });
+      await expect(
+        newInbox().run(pool, event(id, -1), hang, { signal: timeout.signal }),
+      ).rejects.toMatchObject({ kind: "CANCELED" });
     }));
     for (const id of ids) expect((await deliver(pool, id, -1)).decision).toBe("GRANTED");
     for (const tx of kept) await expect(tx.query(take)).rejects.toMatchObject({ code: "2D000" });
-    await shop.want(90, 10);
+    await shop.expectQuantityAndRecords(90, 10);
   });
 
   test.each([
@@ -43,29 +45,29 @@ export function failureTests(open: OpenShop): void {
   ])("a handler's %s is not read as the inbox's", async (error) => {
     const shop = await open();
     const handler = vi.fn(() => Promise.reject(error));
-    await expect(inbox({ attempts: 2 }).run(shop.pool, event("E1", 0), handler)).rejects.toBe(error);
+    await expect(newInbox({ attempts: 2 }).run(shop.pool, event("E1", 0), handler)).rejects.toBe(error);
     expect([handler.mock.calls.length, isRetryable(error), dispositionOf(error).kind]).toEqual([1, false, "NACK"]);
   });
 
   test("a deferred constraint fails the event once, with the database's error", async () => {
     const shop = await open();
-    await shop.other.query("CREATE TABLE seats (n INT UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+    await shop.observer.query("CREATE TABLE seats (n INT UNIQUE DEFERRABLE INITIALLY DEFERRED)");
     const handler = vi.fn(async (tx: pg.PoolClient) => { await tx.query("INSERT INTO seats VALUES (1), (1)"); });
-    await expect(inbox({ attempts: 2 }).run(shop.pool, event("E1", 0), handler)).rejects.toMatchObject({ code: "23505" });
+    await expect(newInbox({ attempts: 2 }).run(shop.pool, event("E1", 0), handler)).rejects.toMatchObject({ code: "23505" });
     expect(handler).toHaveBeenCalledOnce();
-    await shop.want(100, 0);
+    await shop.expectQuantityAndRecords(100, 0);
   });
 
   test("the attempt counter is atomic, separate from the event, and swept", async () => {
     const shop = await open();
-    const add = (delta: number, box = inbox()): Promise<number> => addAttempts(box, shop.pool, "stock", "e", delta);
+    const add = (delta: number, box = newInbox()): Promise<number> => addAttempts(box, shop.pool, "stock", "e", delta);
     expect((await Promise.all([add(1), add(1), add(1)])).sort()).toEqual([1, 2, 3]);
-    expect((await shop.other.query("SELECT consumer FROM warifu_inbox")).rows).toEqual([{ consumer: "stock#attempts" }]);
+    expect((await shop.observer.query("SELECT consumer FROM warifu_inbox")).rows).toEqual([{ consumer: "stock#attempts" }]);
     expect((await deliver(shop.pool, "e", -1)).decision).toBe("GRANTED");
-    expect([await add(-1, inbox().forTenant("other")), await add(-1), await add(-2)]).toEqual([0, 2, 0]);
-    await shop.want(99, 1);
+    expect([await add(-1, newInbox().forTenant("other")), await add(-1), await add(-2)]).toEqual([0, 2, 0]);
+    await shop.expectQuantityAndRecords(99, 1);
     await add(1);
-    await shop.age();
-    expect(await inbox().sweep(shop.pool)).toBe(2);
+    await shop.ageRecordsByADay();
+    expect(await newInbox().sweep(shop.pool)).toBe(2);
   });
 }

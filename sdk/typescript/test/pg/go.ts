@@ -10,12 +10,12 @@ import { reject } from "../../src/do/handler-error.js";
 import fc from "../fast-check.js";
 import { programOf } from "../programs.js";
 import { soak } from "../soak.js";
-import type { Place } from "./postgres.js";
+import type { SchemaConnection } from "./postgres.js";
 import type { OpenShop, Shop } from "./shop.js";
-import { hour, inbox } from "./shop.js";
+import { hour, newInbox } from "./shop.js";
 
-/** What the Go worker is asked, as its `order`. */
-interface Order {
+/** A request to the Go worker. It mirrors the `order` type in goworker/main.go. */
+interface GoRequest {
   readonly Dialect?: string;
   readonly Table?: string;
   readonly URL?: string;
@@ -33,7 +33,7 @@ interface Order {
   readonly Change?: number;
 }
 
-interface Answer {
+interface GoResponse {
   readonly Text: string;
   readonly Applied: boolean;
   readonly Replayed: boolean;
@@ -49,17 +49,17 @@ interface Answer {
   readonly InDoubt: boolean;
 }
 
-/** A process that applies with the Go SDK. */
+/** A process that applies events with the Go SDK. */
 interface Worker {
-  ask(order: Order): Promise<Answer>;
+  send(request: GoRequest): Promise<GoResponse>;
   stop(): Promise<void>;
 }
 
-/** A delivery for either side. */
+/** A delivery that either SDK can apply. */
 interface Delivery {
   readonly tenant: string;
   readonly event: WarifuEvent;
-  readonly done: Completion & { readonly body: Uint8Array };
+  readonly completion: Completion & { readonly body: Uint8Array };
 }
 
 const retentionMs = 7 * hour + 1;
@@ -75,71 +75,81 @@ export function goTests(open: OpenShop): void {
   test("ddl is what `warifu inbox ddl` prints, byte for byte", async () => {
     for (const dialect of ["postgres", "cockroach"] as const) {
       for (const table of ["warifu_inbox", "app.seen", "x".repeat(56)]) {
-        const { Text, Error } = await go.ask({ Dialect: dialect, Table: table });
+        const { Text, Error } = await go.send({ Dialect: dialect, Table: table });
         expect([Error, ddl(dialect, table)]).toEqual(["", Text]);
       }
     }
     for (const table of ["x".repeat(57), "A", "a.b.c", "1a", "a;b"]) {
-      const { Error } = await go.ask({ Dialect: "postgres", Table: table });
+      const { Error } = await go.send({ Dialect: "postgres", Table: table });
       expect(() => ddl("postgres", table)).toThrow(new TypeError(Error));
     }
   });
 
   test("both write the same rows, and each replays what the other has written", async () => {
     const shop = await open();
-    await shop.other.query(ddl("postgres", "by_go"));
+    await shop.observer.query(ddl("postgres", "by_go"));
     await fc.assert(
       fc.asyncProperty(deliveries, async (delivery) => {
-        await shop.other.query("TRUNCATE warifu_inbox, by_go");
-        const here = await byNode(shop, "warifu_inbox", delivery);
-        const there = await go.ask(orderOf(shop.place, "by_go", delivery));
-        expect([here.decision, there.Error, there.Applied]).toEqual(["GRANTED", "", true]);
-        const { rows } = await shop.other.query(`
+        await shop.observer.query("TRUNCATE warifu_inbox, by_go");
+        const inNode = await applyInNode(shop, "warifu_inbox", delivery);
+        const inGo = await go.send(goRequestOf(shop.connection, "by_go", delivery));
+        expect([inNode.decision, inGo.Error, inGo.Applied]).toEqual(["GRANTED", "", true]);
+        const { rows } = await shop.observer.query(`
           SELECT key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, body, expires_at - recorded_at FROM warifu_inbox
           EXCEPT SELECT key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, body, expires_at - recorded_at FROM by_go`);
         expect(rows).toEqual([]);
-        const replayedHere = await byNode(shop, "by_go", delivery);
-        const replayedThere = await go.ask(orderOf(shop.place, "warifu_inbox", delivery));
-        expect([replayedHere.decision, replayedThere.Replayed]).toEqual(["DUPLICATE", true]);
-        expect(withoutTime(asAnswer(replayedHere))).toEqual(withoutTime({ ...there, Applied: false, Replayed: true }));
-        expect(asAnswer(here)).toEqual({ ...replayedThere, Applied: true, Replayed: false });
+        const replayedInNode = await applyInNode(shop, "by_go", delivery);
+        const replayedInGo = await go.send(goRequestOf(shop.connection, "warifu_inbox", delivery));
+        expect([replayedInNode.decision, replayedInGo.Replayed]).toEqual(["DUPLICATE", true]);
+        expect(withoutTime(asGoResponse(replayedInNode))).toEqual(withoutTime({ ...inGo, Applied: false, Replayed: true }));
+        expect(asGoResponse(inNode)).toEqual({ ...replayedInGo, Applied: true, Replayed: false });
       }),
       { numRuns: soak(8, 500) },
     );
   });
 
-  test("each tells the other's conflicts, and records that somebody committed too early", async () => {
+  test("each SDK detects mismatches and in-doubt records in the other's rows", async () => {
     const shop = await open();
     const delivery = (id: string, content: number): Delivery => ({
       tenant: "",
       event: { consumer: "c", id, digests: [{ scheme: "s", value: Uint8Array.of(content) }] },
-      done: { body: utf8("done") },
+      completion: { body: utf8("done") },
     });
-    const here = (id: string, content: number): Promise<string> =>
-      byNode(shop, "warifu_inbox", delivery(id, content)).then((r) => r.decision);
-    const there = (id: string, content: number): Promise<Answer> =>
-      go.ask(orderOf(shop.place, "warifu_inbox", delivery(id, content)));
-    expect([await here("E1", 1), (await there("E1", 2)).Mismatch, (await there("E1", 1)).Replayed]).toEqual(["GRANTED", true, true]);
-    expect([(await there("E2", 1)).Applied, await here("E2", 2), await here("E2", 1)]).toEqual([true, "MISMATCH", "DUPLICATE"]);
-    await shop.other.query("UPDATE warifu_inbox SET outcome = 0");
-    expect([await here("E2", 1), (await there("E1", 1)).InDoubt]).toEqual(["IN_DOUBT", true]);
+    const inNode = (id: string, content: number): Promise<string> =>
+      applyInNode(shop, "warifu_inbox", delivery(id, content)).then((r) => r.decision);
+    const inGo = (id: string, content: number): Promise<GoResponse> =>
+      go.send(goRequestOf(shop.connection, "warifu_inbox", delivery(id, content)));
+    expect([
+      await inNode("E1", 1), (await inGo("E1", 2)).Mismatch, (await inGo("E1", 1)).Replayed,
+    ]).toEqual(["GRANTED", true, true]);
+    expect([(await inGo("E2", 1)).Applied, await inNode("E2", 2), await inNode("E2", 1)]).toEqual([
+      true, "MISMATCH", "DUPLICATE",
+    ]);
+    await shop.observer.query("UPDATE warifu_inbox SET outcome = 0");
+    expect([await inNode("E2", 1), (await inGo("E1", 1)).InDoubt]).toEqual(["IN_DOUBT", true]);
   });
 
-  test("workers of both at once take an event once", async () => {
+  test("concurrent Go and TypeScript workers apply an event once", async () => {
     const shop = await open();
     const event: WarifuEvent = { consumer: "c", id: "E1" };
-    const order = { ...orderOf(shop.place, "warifu_inbox", { tenant: "", event, done: { body: utf8("done") } }), Item: "item", Change: -3 };
-    const box = inbox();
-    const here = Array.from({ length: 8 }, () =>
-      box.run(shop.pool, event, async (tx) => {
+    const request = {
+      ...goRequestOf(shop.connection, "warifu_inbox", { tenant: "", event, completion: { body: utf8("done") } }),
+      Item: "item",
+      Change: -3,
+    };
+    const testInbox = newInbox();
+    const inNode = Array.from({ length: 8 }, () =>
+      testInbox.run(shop.pool, event, async (tx) => {
         await tx.query("UPDATE stock SET quantity = quantity - 3 WHERE item = 'item'");
         return { body: "done" };
       }),
     );
-    const there = Array.from({ length: 8 }, () => go.ask(order));
-    const applied = [...(await Promise.all(here)).map((r) => r.decision === "GRANTED"), ...(await Promise.all(there)).map((a) => a.Applied)];
+    const inGo = Array.from({ length: 8 }, () => go.send(request));
+    const applied = [
+      ...(await Promise.all(inNode)).map((r) => r.decision === "GRANTED"), ...(await Promise.all(inGo)).map((a) => a.Applied),
+    ];
     expect(applied.filter(Boolean)).toHaveLength(1);
-    await shop.want(97, 1);
+    await shop.expectQuantityAndRecords(97, 1);
   });
 }
 
@@ -157,7 +167,7 @@ const deliveries: fc.Arbitrary<Delivery> = fc.record({
       selector: (d) => d.scheme,
     }),
   }),
-  done: fc.record({
+  completion: fc.record({
     outcome: fc.constantFrom<Outcome>("SUCCEEDED", "REJECTED"),
     body: bytes(0),
     contentType: texts,
@@ -167,18 +177,19 @@ const deliveries: fc.Arbitrary<Delivery> = fc.record({
   }),
 });
 
-function byNode(shop: Shop, table: string, { tenant, event, done }: Delivery): Promise<InboxResult> {
-  const box = inbox({ table, retentionMs, maxBody });
-  return (tenant === "" ? box : box.forTenant(tenant)).run(shop.pool, event, () => {
-    if (done.outcome === "REJECTED") throw reject(done);
-    return done;
+function applyInNode(shop: Shop, table: string, { tenant, event, completion }: Delivery): Promise<InboxResult> {
+  const testInbox = newInbox({ table, retentionMs, maxBody });
+  return (tenant === "" ? testInbox : testInbox.forTenant(tenant)).run(shop.pool, event, () => {
+    if (completion.outcome === "REJECTED") throw reject(completion);
+    return completion;
   });
 }
 
-function orderOf(place: Place, table: string, { tenant, event, done }: Delivery): Order {
-  const login = `${encodeURIComponent(place.user)}:${encodeURIComponent(place.password)}`;
+function goRequestOf(connection: SchemaConnection, table: string, { tenant, event, completion }: Delivery): GoRequest {
+  const { user, password, host, port, database, options } = connection;
+  const login = `${encodeURIComponent(user)}:${encodeURIComponent(password)}`;
   return {
-    URL: `postgres://${login}@${place.host}:${String(place.port)}/${place.database}?options=${encodeURIComponent(place.options)}`,
+    URL: `postgres://${login}@${host}:${String(port)}/${database}?options=${encodeURIComponent(options)}`,
     Table: table,
     Tenant: tenant,
     Consumer: event.consumer,
@@ -186,10 +197,10 @@ function orderOf(place: Place, table: string, { tenant, event, done }: Delivery)
     Digests: (event.digests ?? []).map(({ scheme, value }) => ({ Scheme: scheme, Value: base64(value) })),
     RetentionMs: retentionMs,
     MaxBody: maxBody,
-    Outcome: done.outcome ?? "SUCCEEDED",
-    ...(done.body.length > 0 && { Body: base64(done.body) }),
-    ContentType: done.contentType ?? "",
-    ...(done.metadata !== undefined && { Metadata: done.metadata }),
+    Outcome: completion.outcome ?? "SUCCEEDED",
+    ...(completion.body.length > 0 && { Body: base64(completion.body) }),
+    ContentType: completion.contentType ?? "",
+    ...(completion.metadata !== undefined && { Metadata: completion.metadata }),
   };
 }
 
@@ -197,8 +208,8 @@ function base64(value: Uint8Array): string {
   return Buffer.from(value).toString("base64");
 }
 
-/** A result as the Go worker tells its own. */
-function asAnswer(r: InboxResult): Answer {
+/** Converts a result to the Go worker's format. */
+function asGoResponse(r: InboxResult): GoResponse {
   if (r.decision !== "GRANTED" && r.decision !== "DUPLICATE") throw new Error(r.decision);
   const { outcome, omitted, contentType, body, metadata, completedAt } = r.stored;
   return {
@@ -218,8 +229,8 @@ function asAnswer(r: InboxResult): Answer {
   };
 }
 
-/** Two deliveries of the same event into two tables are done at two times. */
-function withoutTime({ CompletedMs, ...rest }: Answer): Omit<Answer, "CompletedMs"> {
+/** Drops the completion time, which differs between the two tables. */
+function withoutTime({ CompletedMs, ...rest }: GoResponse): Omit<GoResponse, "CompletedMs"> {
   expect(CompletedMs).toBeGreaterThan(0);
   return { ...rest, Metadata: Object.keys(rest.Metadata ?? {}).length > 0 ? rest.Metadata : null };
 }
@@ -227,15 +238,15 @@ function withoutTime({ CompletedMs, ...rest }: Answer): Omit<Answer, "CompletedM
 /** Starts the worker, whose package is beside this file. */
 function startWorker(): Worker {
   const worker = spawn(programOf("goworker"), [], { stdio: ["pipe", "pipe", "inherit"] });
-  const waiting: ((answer: Answer) => void)[] = [];
+  const waiting: ((response: GoResponse) => void)[] = [];
   createInterface({ input: worker.stdout }).on("line", (line) => {
-    waiting.shift()?.(JSON.parse(line) as Answer); // as the worker writes it
+    waiting.shift()?.(JSON.parse(line) as GoResponse);
   });
   return {
-    ask: (order) =>
+    send: (request) =>
       new Promise((resolve) => {
         waiting.push(resolve);
-        worker.stdin.write(`${JSON.stringify(order)}\n`);
+        worker.stdin.write(`${JSON.stringify(request)}\n`);
       }),
     stop: async () => {
       const ended = once(worker, "exit");

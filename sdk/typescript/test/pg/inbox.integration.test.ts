@@ -1,6 +1,6 @@
 /**
- * The inbox on a real PostgreSQL that all parts share, each test in a schema of
- * its own. One file: each is a process that loads everything anew.
+ * Runs the inbox tests on a real PostgreSQL, each in a separate schema. They share one entry file so that they share a
+ * database.
  */
 
 import "./replication.js";
@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, onTestFinished } from "vitest";
 import { applyTests } from "./apply.js";
 import { clockTests } from "./clock.js";
 import { controlTests } from "./control.js";
-import { cutTests } from "./cut.js";
+import { cutTests } from "./cut-connections.js";
 import { failureTests } from "./failure.js";
 import { goTests } from "./go.js";
 import { handleTests } from "./handle.js";
@@ -17,8 +17,8 @@ import { loopTests } from "./loop.js";
 import type { Database } from "./postgres.js";
 import { openDatabase } from "./postgres.js";
 import { Shop } from "./shop.js";
-import { sweepTests } from "./swept.js";
-import { waitTests } from "./wait.js";
+import { sweepTests } from "./sweep.js";
+import { waitTests } from "./concurrency.js";
 
 let database: Database;
 beforeAll(async () => {
@@ -50,7 +50,7 @@ describe("the consumer loop", () => {
 describe("a wrong database clock", () => {
   clockTests(open);
 });
-describe("two at the same time", () => {
+describe("concurrent transactions and cancellation", () => {
   waitTests(open);
 });
 describe("cut connections", () => {
@@ -59,7 +59,7 @@ describe("cut connections", () => {
 describe("killed processes", () => {
   killTests(open);
 });
-describe("one table with the Go SDK", () => {
+describe("a table shared with the Go SDK", () => {
   goTests(open);
 });
 describe("sweep", () => {

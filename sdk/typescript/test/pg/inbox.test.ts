@@ -3,4 +3,4 @@
 import "./config.js";
 import "./event.js";
 import "./retry.js";
-import "./sweeper.js";
+import "./sweeper-loop.js";

@@ -11,14 +11,14 @@ import { bodyOf, deliver } from "./shop.js";
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const child = fileURLToPath(new URL("child.ts", import.meta.url));
 
-/** Where a consumer is killed, what is there right after, and whether the first redelivery makes the effect. */
-const cutTable: readonly (readonly [Step, number, number, boolean])[] = [
+/** Columns: the step of the kill, the quantity and record count after it, and whether the first redelivery is granted. */
+const killPoints: readonly (readonly [Step, number, number, boolean])[] = [
   ["claimed", 100, 0, true],
   ["effect made", 100, 0, true],
   ["committed", 97, 1, false],
 ];
 
-/** Orders by ID and content, and what becomes of each. */
+/** Columns: event ID, change, the child's output, and the quantity and record count afterwards. */
 const orderTable: readonly (readonly [string, number, string, number, number])[] = [
   ["snack-7", 7, "GRANTED ack=true", 7, 1],
   ["snack-7", 7, "DUPLICATE ack=true", 7, 1],
@@ -27,47 +27,50 @@ const orderTable: readonly (readonly [string, number, string, number, number])[]
 ];
 
 export function killTests(open: OpenShop): void {
-  test.each(cutTable)("a stock of 100, and E42 takes 3; killed once it has %s", async (stop, quantity, records, first) => {
-    const shop = await open();
-    await killed(shop, { id: "E42", item: "item", by: -3, stop });
-    await shop.want(quantity, records);
-    for (const decision of first ? ["GRANTED", "DUPLICATE"] : ["DUPLICATE", "DUPLICATE"]) {
-      const result = await deliver(shop.pool, "E42", -3);
-      expect([result.decision, result.accepted, bodyOf(result)]).toEqual([decision, true, "changed by -3"]);
-    }
-    await shop.want(97, 1);
-    // E42 with other content is a conflict, and E43 asks for what is not there.
-    const other = await deliver(shop.pool, "E42", -4);
-    expect([other.decision, other.accepted, bodyOf(other)]).toEqual(["MISMATCH", false, undefined]);
-    for (const decision of ["GRANTED", "DUPLICATE"]) {
-      const result = await deliver(shop.pool, "E43", -200);
-      expect(result).toMatchObject({ decision, accepted: true, stored: { outcome: "REJECTED" } });
-      expect(bodyOf(result)).toBe("not enough in stock");
-    }
-    await shop.want(97, 2);
-  });
+  test.each(killPoints)(
+    "a consumer killed at the step '%s' has one effect after redelivery",
+    async (stop, quantity, records, grantedAgain) => {
+      const shop = await open();
+      await deliverAndKill(shop, { id: "E42", item: "item", by: -3, stop });
+      await shop.expectQuantityAndRecords(quantity, records);
+      for (const decision of grantedAgain ? ["GRANTED", "DUPLICATE"] : ["DUPLICATE", "DUPLICATE"]) {
+        const result = await deliver(shop.pool, "E42", -3);
+        expect([result.decision, result.accepted, bodyOf(result)]).toEqual([decision, true, "changed by -3"]);
+      }
+      await shop.expectQuantityAndRecords(97, 1);
+      // E42 with other content is a mismatch. E43 takes more than is in stock, and its rejection is replayed.
+      const other = await deliver(shop.pool, "E42", -4);
+      expect([other.decision, other.accepted, bodyOf(other)]).toEqual(["MISMATCH", false, undefined]);
+      for (const decision of ["GRANTED", "DUPLICATE"]) {
+        const result = await deliver(shop.pool, "E43", -200);
+        expect(result).toMatchObject({ decision, accepted: true, stored: { outcome: "REJECTED" } });
+        expect(bodyOf(result)).toBe("not enough in stock");
+      }
+      await shop.expectQuantityAndRecords(97, 2);
+    },
+  );
 
-  test("orders whose consumer is killed once it has committed, before it could ack", async () => {
+  test("orders are deduplicated when each consumer is killed between commit and ack", async () => {
     const shop = await open();
-    for (const [id, by, said, total, records] of orderTable) {
-      const lines = await killed(shop, { id, item: "snack", by, stop: "committed" });
-      expect([id, lines.at(-2)]).toEqual([id, said]);
-      await shop.want(total, records, "snack");
+    for (const [id, by, output, total, records] of orderTable) {
+      const lines = await deliverAndKill(shop, { id, item: "snack", by, stop: "committed" });
+      expect([id, lines.at(-2)]).toEqual([id, output]);
+      await shop.expectQuantityAndRecords(total, records, "snack");
     }
   });
 }
 
-/** Runs a delivery in a process of its own, kills that with SIGKILL at the step, and returns what it said before. */
-async function killed(shop: Shop, delivery: Omit<Delivery, "place">): Promise<readonly string[]> {
-  const task = JSON.stringify({ ...delivery, place: shop.place } satisfies Delivery);
-  // Bun runs TypeScript as it is, and shows that the inbox works there.
+/** Runs a delivery in a child process, sends it SIGKILL at the `stop` step, and returns its output. */
+async function deliverAndKill(shop: Shop, delivery: Omit<Delivery, "connection">): Promise<readonly string[]> {
+  const task = JSON.stringify({ ...delivery, connection: shop.connection } satisfies Delivery);
+  // Bun runs TypeScript without a build. This also checks that the inbox works on Bun.
   const consumer = spawn(bun(), [child, task], { cwd: root, stdio: ["ignore", "pipe", "inherit"] });
   const ended = once(consumer, "exit");
-  const said: string[] = [];
+  const output: string[] = [];
   for await (const line of createInterface({ input: consumer.stdout })) {
-    said.push(line);
+    output.push(line);
     if (line === delivery.stop) consumer.kill("SIGKILL");
   }
-  expect([said, await ended]).toEqual([said, [null, "SIGKILL"]]);
-  return said;
+  expect([output, await ended]).toEqual([output, [null, "SIGKILL"]]);
+  return output;
 }

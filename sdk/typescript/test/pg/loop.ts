@@ -3,10 +3,10 @@
 import { getEventListeners } from "node:events";
 import { expect, it } from "vitest";
 import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
-import { Entry, FakeBroker, never, numbered } from "../consumer/rig.js";
+import { LogEntry, FakeBroker, hang, numberedIds } from "../consumer/setup.js";
 import { waitUntil } from "../time.js";
-import { inbox, type OpenShop } from "./shop.js";
-import { change } from "./stock.js";
+import { newInbox, type OpenShop } from "./shop.js";
+import { changeStock } from "./stock.js";
 
 export function loopTests(open: OpenShop): void {
   it("shares one abort listener between transactions, because Node warns above ten", async () => {
@@ -14,11 +14,11 @@ export function loopTests(open: OpenShop): void {
     const { signal } = new AbortController();
     const listeners: number[] = [];
     const run = (id: string) =>
-      inbox().run(shop.pool, { consumer: "orders", id }, async (tx) => {
-        await change(tx, "item", -1);
+      newInbox().run(shop.pool, { consumer: "orders", id }, async (tx) => {
+        await changeStock(tx, "item", -1);
         listeners.push(getEventListeners(signal, "abort").length);
       }, { signal });
-    await Promise.all(numbered("e", 16).map(run));
+    await Promise.all(numberedIds("e", 16).map(run));
     expect(Math.max(...listeners)).toBe(1);
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
@@ -27,36 +27,38 @@ export function loopTests(open: OpenShop): void {
     const shop = await open();
     const [broker, stop, down] = [new FakeBroker(), new AbortController(), unavailable("down")];
     let runs = 0;
-    const handler = withInbox(inbox(), shop.pool, async (_, tx) => {
-      await change(tx, "item", -1);
-      if (++runs === 1) await never();
+    const handler = withInbox(newInbox(), shop.pool, async (_, tx) => {
+      await changeStock(tx, "item", -1);
+      if (++runs === 1) await hang();
       if (runs < 8) throw down;
     });
     broker.firstCount = 2; // redeliveries have an attempt count, whose row must not stay
-    broker.send(numbered("e", 5));
+    broker.send(numberedIds("e", 5));
     const options = { handlerTimeoutMs: 500, retryDelayMs: 10, maxAttempts: 100, logger: { warn: () => undefined } };
     const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
     const running = consumer.run(stop.signal);
     await waitUntil(() => broker.counts.acked === 5).finally(() => stop.abort());
     await running;
-    await shop.want(95, 5);
+    await shop.expectQuantityAndRecords(95, 5);
     expect(consumer.stats()).toMatchObject({ abandoned: 1, deadLettered: 0 });
   });
 
   it("tells the messages at a reused position apart, also after the earlier record has expired", async () => {
     const shop = await open();
     const [broker, stop] = [new FakeBroker(), new AbortController()];
-    const handler = withInbox(inbox(), shop.pool, async (_, tx) => {
-      await change(tx, "item", -1);
+    const handler = withInbox(newInbox(), shop.pool, async (_, tx) => {
+      await changeStock(tx, "item", -1);
     });
-    const running = createConsumer({ name: "orders", broker, id: ({ raw }) => String((raw as Entry).offset), handler }).run(stop.signal);
+    const running = createConsumer({
+      name: "orders", broker, id: ({ raw }) => String((raw as LogEntry).offset), handler,
+    }).run(stop.signal);
     for (const [n, stamp] of ["t1", "t2", "t1", "t2"].entries()) {
       if (n === 3) await shop.pool.query("DELETE FROM warifu_inbox WHERE event_id = '0'");
-      broker.send([stamp], { raw: new Entry(0, stamp) });
+      broker.send([stamp], { raw: new LogEntry(0, stamp) });
       await waitUntil(() => broker.counts.acked > n);
     }
     stop.abort();
     await running;
-    await shop.want(98, 2); // the qualified ID and its reuse marker
+    await shop.expectQuantityAndRecords(98, 2); // the qualified ID and its reuse marker
   });
 }

@@ -17,7 +17,7 @@ import pg from "pg";
 
 const run = promisify(execFile);
 
-/** The oldest that the project supports. */
+/** The oldest PostgreSQL version that the project supports. */
 const versionMin = 15;
 /** Where Debian puts the programs of each version; they are not in PATH there. */
 const installed = "/usr/lib/postgresql";
@@ -25,10 +25,7 @@ const cache = fileURLToPath(new URL("../../node_modules/.cache/warifu/", import.
 /** The superuser, who logs in without a password, and the name of the database. */
 const role = "postgres";
 
-/**
- * Ports are drawn below those that the kernel gives to outgoing connections, so that no
- * client can be connected to itself.
- */
+/** Ports are chosen below the kernel's ephemeral range, so that a client cannot connect to itself. */
 const portMin = 12_000;
 const portMax = 32_000;
 const portTries = 20;
@@ -39,19 +36,19 @@ export const reportsStatus = "getTransactionStatus" in pg.Client.prototype;
 /** A database that the caller owns until `stop`. */
 export interface Database {
   readonly url: string;
-  /** Makes a schema of what `statements` create, and says how to connect so that all is found there. */
-  schema(statements: string): Promise<Place>;
+  /** Creates a schema, runs `statements` in it, and returns connection settings that use it. */
+  schema(statements: string): Promise<SchemaConnection>;
   stop(): Promise<void>;
 }
 
-/** Where a schema is, for this process and others. */
-export interface Place {
+/** Connection settings for one schema, which can be passed to another process. */
+export interface SchemaConnection {
   readonly host: string;
   readonly port: number;
   readonly user: string;
   readonly password: string;
   readonly database: string;
-  /** Of the session, as the server's command line has them. */
+  /** Session settings, in the server's command-line syntax. */
   readonly options: string;
 }
 
@@ -78,54 +75,53 @@ async function execute(connectionString: string, statement: string): Promise<voi
 
 /** Starts a private server on loopback, for a test that needs server settings. It accepts queries when this returns. */
 export async function startPostgres(settings: readonly string[] = []): Promise<Database> {
-  const bin = await programs();
-  const folder = await mkdtemp(join(tmpdir(), "warifu-pg-"));
-  const asUser = lent();
-  const data = join(folder, "data");
+  const bin = await findBinDirectory();
+  const directory = await mkdtemp(join(tmpdir(), "warifu-pg-"));
+  const asUser = setprivArgs();
+  const data = join(directory, "data");
   try {
-    if (process.getuid?.() === 0) await run("chown", [role, folder]);
-    await copyCluster(asUser, bin, folder);
+    if (process.getuid?.() === 0) await run("chown", [role, directory]);
+    await copyCluster(asUser, bin, directory);
     for (let i = 0; i < portTries; i++) {
       const port = await freePort();
       const main = await launch(asUser, join(bin, "postgres"), data, port, settings);
       if (main === undefined) continue;
-      return await databaseAt(`postgres://${role}@127.0.0.1:${String(port)}/${role}`, () => stopServer(main, folder));
+      return await databaseAt(`postgres://${role}@127.0.0.1:${String(port)}/${role}`, () => stopServer(main, directory));
     }
     throw new Error("found no free port for PostgreSQL");
   } catch (error) {
-    await rm(folder, { recursive: true, force: true });
+    await rm(directory, { recursive: true, force: true });
     throw error;
   }
 }
 
-/**
- * Puts a cluster into the folder: a copy of one that was made once for each version, which
- * costs a fifth of making it.
- */
-async function copyCluster(asUser: readonly string[], bin: string, folder: string): Promise<void> {
-  const made = join(cache, `postgres${bin.replaceAll("/", "-")}-${String(process.getuid?.() ?? 0)}`);
-  if (!existsSync(made)) {
-    const init = ["-D", join(folder, "new"), "-U", role, "-A", "trust", "-E", "UTF8", "--no-sync", "--locale=C.UTF-8", "--wal-segsize=1"];
-    await run("setpriv", [...asUser, join(bin, "initdb"), ...init], { env, cwd: folder });
-    const next = `${made}.${String(process.pid)}`;
+/** Copies a cached cluster into the directory. That takes a fifth of the time of initdb, which runs once per version. */
+async function copyCluster(asUser: readonly string[], bin: string, directory: string): Promise<void> {
+  const template = join(cache, `postgres${bin.replaceAll("/", "-")}-${String(process.getuid?.() ?? 0)}`);
+  if (!existsSync(template)) {
+    const init = [
+      "-D", join(directory, "new"), "-U", role, "-A", "trust", "-E", "UTF8", "--no-sync", "--locale=C.UTF-8", "--wal-segsize=1",
+    ];
+    await run("setpriv", [...asUser, join(bin, "initdb"), ...init], { env, cwd: directory });
+    const next = `${template}.${String(process.pid)}`;
     await mkdir(cache, { recursive: true });
-    await run("cp", ["-a", join(folder, "new"), next]);
-    // Another run may have been faster; what it made is as good.
-    await rename(next, made).catch(() => rm(next, { recursive: true, force: true }));
+    await run("cp", ["-a", join(directory, "new"), next]);
+    // A concurrent run may have cached an equivalent cluster first.
+    await rename(next, template).catch(() => rm(next, { recursive: true, force: true }));
   }
-  await run("cp", ["-a", made, join(folder, "data")]);
+  await run("cp", ["-a", template, join(directory, "data")]);
 }
 
-/** No setting of the caller changes what a test sees. */
+/** A fixed environment, so that the caller's settings do not affect the tests. */
 const env = { PATH: "/usr/local/bin:/usr/bin:/bin", LC_ALL: "C.UTF-8", TZ: "UTC" };
 
-/** PostgreSQL does not run as root, and ends when this process does, however that ends. */
-function lent(): readonly string[] {
+/** PostgreSQL cannot run as root, and must exit when this process does. */
+function setprivArgs(): readonly string[] {
   const user = process.getuid?.() === 0 ? [`--reuid=${role}`, `--regid=${role}`, "--init-groups"] : [];
   return [...user, "--pdeathsig=QUIT", "--"];
 }
 
-async function programs(): Promise<string> {
+async function findBinDirectory(): Promise<string> {
   const versions = (await readdir(installed).catch(() => [])).map(Number).filter((v) => v >= versionMin);
   if (versions.length === 0) throw new Error(`no PostgreSQL ${String(versionMin)} or newer: run .ci/install postgres`);
   return join(installed, String(Math.max(...versions)), "bin");
@@ -150,7 +146,7 @@ async function freePort(): Promise<number> {
   throw new Error("found no free port");
 }
 
-/** Starts the server, which says itself when it is ready; undefined when the port was taken after all. */
+/** Starts the server and waits for its ready message. It returns undefined if the port is taken. */
 async function launch(
   asUser: readonly string[],
   program: string,
@@ -171,24 +167,24 @@ async function launch(
   ];
   const args = [...asUser, program, "-D", data, ...settings.flatMap((s) => ["-c", s])];
   const main = spawn("setpriv", args, { env, cwd: data, stdio: ["ignore", "ignore", "pipe"] });
-  const said: string[] = [];
+  const log: string[] = [];
   for await (const line of createInterface({ input: main.stderr })) {
-    said.push(line);
+    log.push(line);
     if (!line.includes("database system is ready to accept connections")) continue;
-    main.stderr.resume(); // nobody reads the rest, and it must not stop for that
+    main.stderr.resume(); // drain the pipe so that the server does not block
     return main;
   }
-  const text = said.join("\n");
+  const text = log.join("\n");
   if (text.includes("Address already in use")) return undefined;
   throw new Error(`PostgreSQL ended:\n${text}`);
 }
 
-async function stopServer(main: ChildProcess, folder: string): Promise<void> {
-  if (main.exitCode !== null) throw new Error(`PostgreSQL had ended by itself: ${String(main.exitCode)}`);
+async function stopServer(main: ChildProcess, directory: string): Promise<void> {
+  if (main.exitCode !== null) throw new Error(`PostgreSQL exited early with code ${String(main.exitCode)}`);
   const ended = once(main, "exit");
   main.kill("SIGQUIT");
   await ended;
-  await rm(folder, { recursive: true, force: true });
+  await rm(directory, { recursive: true, force: true });
 }
 
 async function databaseAt(url: string, remove: () => Promise<void>): Promise<Database> {

@@ -1,10 +1,10 @@
-/** A proxy before PostgreSQL that cuts a connection at a given statement. */
+/** A TCP proxy for PostgreSQL that cuts a connection at a given statement. */
 
 import type { Socket } from "node:net";
 import { connect, createServer } from "node:net";
 import { listen } from "../listen.js";
 
-/** Where the connection is cut: before statement n reaches the database, or before its answer leaves it. */
+/** Where to cut: before the statement reaches the database, or after it ran but before its response is forwarded. */
 export interface Cut {
   readonly statement: number;
   readonly when: "before" | "after";
@@ -12,14 +12,14 @@ export interface Cut {
 
 export interface Proxy {
   readonly port: number;
-  /** Cuts the next connection so, once. Statements are counted from 1, in each connection. */
+  /** Schedules one cut. Each connection counts its statements from 1. */
   arm(cut: Cut): void;
   /** How many connections were cut. */
   cuts(): number;
   stop(): void;
 }
 
-/** Listens on a port of its own, and passes everything on to the server at `host` and `port`. */
+/** Listens on a free port, and forwards to the server at `host` and `port`. */
 export async function startProxy(host: string, port: number): Promise<Proxy> {
   let armed: Cut | undefined;
   let cuts = 0;
@@ -28,20 +28,20 @@ export async function startProxy(host: string, port: number): Promise<Proxy> {
     const upstream = connect(port, host);
     for (const socket of [client, upstream]) {
       open.add(socket);
-      socket.setNoDelay(true); // what comes as one is written as many
-      socket.on("error", () => undefined); // its close says the same
+      socket.setNoDelay(true); // each protocol message is a separate small write
+      socket.on("error", () => undefined); // the close handler cleans up
       socket.on("close", () => open.delete(socket));
     }
     client.on("close", () => upstream.destroy());
     upstream.on("close", () => client.destroy());
     let statements = 0;
-    let muted = false; // what the server says now is lost
+    let muted = false; // whether the server's messages are dropped
     const cut = (): void => {
       cuts++;
       client.destroy();
       upstream.destroy();
     };
-    // A statement ends with Query or Sync, and its answer with ReadyForQuery.
+    // A statement ends with Query or Sync, and its response with ReadyForQuery.
     client.on("data", frames(false, (type, frame) => {
       if (type === "Q" || type === "S") {
         statements++;
@@ -75,7 +75,7 @@ export async function startProxy(host: string, port: number): Promise<Proxy> {
   };
 }
 
-/** Calls back for each message of the protocol. The client's first one has no type. */
+/** Calls `each` for every protocol message. The client's startup message has no type byte. */
 function frames(typed: boolean, each: (type: string, frame: Buffer) => void): (chunk: Buffer) => void {
   let rest = Buffer.alloc(0);
   let first = !typed;

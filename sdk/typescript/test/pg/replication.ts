@@ -2,27 +2,28 @@ import pg from "pg";
 import { expect, onTestFinished, test } from "vitest";
 import { waitUntil } from "../time.js";
 import { startPostgres } from "./postgres.js";
-import { Shop, deliver, inbox } from "./shop.js";
+import { Shop, deliver, newInbox } from "./shop.js";
 
-test("run accepts nothing that the synchronous standby lacks", async () => {
+test("run does not accept an event whose commit the synchronous standby has not confirmed", async () => {
   const server = await startPostgres(["synchronous_standby_names=*"]);
   const shop = await Shop.open(server);
-  // Only this pool waits for the standby. Its setting would hide the warning.
-  const options = `${shop.place.options} -c synchronous_commit=on -c client_min_messages=error`;
-  const waiting = new pg.Pool({ ...shop.place, options });
+  // No standby ever connects, and only this pool waits for one. Its client_min_messages would hide the warning about a
+  // canceled wait.
+  const options = `${shop.connection.options} -c synchronous_commit=on -c client_min_messages=error`;
+  const synchronousPool = new pg.Pool({ ...shop.connection, options });
   onTestFinished(async () => {
-    await Promise.all([waiting.end(), shop.close()]);
+    await Promise.all([synchronousPool.end(), shop.close()]);
     await server.stop();
   });
   for (const delivery of ["first", "duplicate"]) {
-    const ended: unknown[] = [];
-    const keep = (outcome: unknown): number => ended.push(outcome);
-    const running = deliver(waiting, "E1", -3, "item", inbox({ attempts: 1 })).then(keep, keep);
+    const outcomes: unknown[] = [];
+    const recordOutcome = (outcome: unknown): number => outcomes.push(outcome);
+    const running = deliver(synchronousPool, "E1", -3, "item", newInbox({ attempts: 1 })).then(recordOutcome, recordOutcome);
     const cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-    await waitUntil(async () => ended.length > 0 || (await shop.other.query(cancel)).rowCount !== 0);
+    await waitUntil(async () => outcomes.length > 0 || (await shop.observer.query(cancel)).rowCount !== 0);
     await running;
-    expect.soft(ended[0], delivery).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
+    expect.soft(outcomes[0], delivery).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
   }
   expect((await deliver(shop.pool, "E1", -3)).decision).toBe("DUPLICATE");
-  await shop.want(97, 1);
+  await shop.expectQuantityAndRecords(97, 1);
 });

@@ -6,8 +6,8 @@ import { isRetryable } from "../../src/pg.js";
 import { invalid } from "../../src/pg/validate.js";
 import { scopeError } from "../../src/do/handler-error.js";
 
-const coded = (code: string): Error => Object.assign(new Error("coded"), { code });
-const caused = (cause: unknown): Error => new Error("outer", { cause });
+const errorWithCode = (code: string): Error => Object.assign(new Error("coded"), { code });
+const wrapped = (cause: unknown): Error => new Error("outer", { cause });
 const aborted = new DOMException("left", "AbortError");
 
 test.each<[unknown, boolean]>([
@@ -16,31 +16,37 @@ test.each<[unknown, boolean]>([
   ["40001", false],
   [new Error("other"), false],
   [invalid("consumer", "none"), false],
-  ...["40001", "40003", "40P01", "55P03", "57P01", "57P02", "57P03", "53300", "08000", "08006", "CR000"].map((s): [unknown, boolean] => [coded(s), true]),
-  ...["23505", "25P02", "57014", "22P02", "40002", "", "0800", "EACCES"].map((s): [unknown, boolean] => [coded(s), false]),
-  ...["ECONNRESET", "ECONNREFUSED", "EPIPE", "ETIMEDOUT", "ENOTFOUND", "EAI_AGAIN"].map((s): [unknown, boolean] => [coded(s), true]),
+  ...[
+    "40001", "40003", "40P01", "55P03", "57P01", "57P02", "57P03", "53300", "08000", "08006", "CR000",
+  ].map((s): [unknown, boolean] => [errorWithCode(s), true]),
+  ...[
+    "23505", "25P02", "57014", "22P02", "40002", "", "0800", "EACCES",
+  ].map((s): [unknown, boolean] => [errorWithCode(s), false]),
+  ...[
+    "ECONNRESET", "ECONNREFUSED", "EPIPE", "ETIMEDOUT", "ENOTFOUND", "EAI_AGAIN",
+  ].map((s): [unknown, boolean] => [errorWithCode(s), true]),
   [new Error("Connection terminated unexpectedly"), true],
   [new Error("Connection terminated"), true],
   [new Error("Client has encountered a connection error and is not queryable"), true],
   [new Error("Client was closed and is not queryable"), true],
   [new Error("Query read timeout"), false],
   [new Error("Connection terminated due to connection timeout"), false],
-  [caused(coded("40001")), true],
-  [caused(caused(coded("ECONNRESET"))), true],
-  [new AggregateError([new Error("first"), coded("ECONNREFUSED")]), true],
-  // What the database has answered counts, whatever came with it.
-  [new AggregateError([coded("23505"), coded("ECONNRESET")]), false],
+  [wrapped(errorWithCode("40001")), true],
+  [wrapped(wrapped(errorWithCode("ECONNRESET"))), true],
+  [new AggregateError([new Error("first"), errorWithCode("ECONNREFUSED")]), true],
+  // A SQLSTATE from the database takes precedence over a network error.
+  [new AggregateError([errorWithCode("23505"), errorWithCode("ECONNRESET")]), false],
   [aborted, false],
-  [new AggregateError([aborted, coded("ECONNRESET")]), false],
-  [new WarifuError({ op: "do", kind: "UNAVAILABLE", cause: coded("40001") }), true],
-])("%s may be run again: %s", (error, want) => {
+  [new AggregateError([aborted, errorWithCode("ECONNRESET")]), false],
+  [new WarifuError({ op: "do", kind: "UNAVAILABLE", cause: errorWithCode("40001") }), true],
+])("isRetryable(%s) is %s", (error, want) => {
   expect(isRetryable(error)).toBe(want);
 });
 
-test("a chain of causes that never ends is followed so far only", () => {
-  const circle = new Error("circle");
-  circle.cause = circle;
-  expect(isRetryable(circle)).toBe(false);
+test("isRetryable terminates on a cyclic chain of causes", () => {
+  const cyclic = new Error("circle");
+  cyclic.cause = cyclic;
+  expect(isRetryable(cyclic)).toBe(false);
 });
 
 const common = { accepted: false, local: false, expiresAt: undefined } as const;
@@ -56,9 +62,11 @@ test.each<[InboxResult, string]>([
   expect(disposition(result).kind).toBe(kind);
 });
 
-test("disposition of what was thrown: the handler's other event says nothing", () => {
-  const elsewhere = invalid("event_id", "short");
-  scopeError(elsewhere, false);
-  const kinds = [invalid("event_id", "short"), new TypeError("a pool"), coded("23505"), elsewhere].map((e) => dispositionOf(e).kind);
+test("an INVALID error dead-letters the message only if it is about this event", () => {
+  const nestedCallError = invalid("event_id", "short");
+  scopeError(nestedCallError, false);
+  const kinds = [
+    invalid("event_id", "short"), new TypeError("a pool"), errorWithCode("23505"), nestedCallError,
+  ].map((e) => dispositionOf(e).kind);
   expect(kinds).toEqual(["DEAD_LETTER", "NACK", "NACK", "NACK"]);
 });

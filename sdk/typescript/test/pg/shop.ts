@@ -1,26 +1,26 @@
-/** A shop whose stock is changed by events. */
+/** The inbox tests' sample application: a stock table that events change. */
 
 import pg from "pg";
 import { expect } from "vitest";
 import type { Inbox, InboxConfig, InboxResult } from "../../src/pg.js";
 import { createInbox, ddl } from "../../src/pg.js";
 import { waitUntil } from "../time.js";
-import type { Database, Place } from "./postgres.js";
-import { change, event } from "./stock.js";
+import type { Database, SchemaConnection } from "./postgres.js";
+import { changeStock, event } from "./stock.js";
 
 export const hour = 3_600_000;
 
-/** An inbox with short times and many attempts. */
-export function inbox(config: Partial<InboxConfig> = {}): Inbox {
+/** Creates an inbox with a one-hour redelivery window and 100 transaction attempts. */
+export function newInbox(config: Partial<InboxConfig> = {}): Inbox {
   return createInbox({ redeliveryWindowMs: hour, attempts: 100, ...config });
 }
 
-/** Delivers as the consumer of a broker does. */
-export function deliver(pool: pg.Pool, id: string, by: number, item = "item", box: Inbox = inbox()): Promise<InboxResult> {
-  return box.run(pool, event(id, by), (tx) => change(tx, item, by));
+/** Delivers an event that changes the item's quantity by `by`. */
+export function deliver(pool: pg.Pool, id: string, by: number, item = "item", inbox: Inbox = newInbox()): Promise<InboxResult> {
+  return inbox.run(pool, event(id, by), (tx) => changeStock(tx, item, by));
 }
 
-/** What was stored, as text; undefined where nothing is shown. */
+/** Returns the stored body as text, or undefined if the result has none. */
 export function bodyOf(result: InboxResult): string | undefined {
   return "stored" in result ? new TextDecoder().decode(result.stored.body) : undefined;
 }
@@ -28,10 +28,10 @@ export function bodyOf(result: InboxResult): string | undefined {
 /** A shop with 100 pieces of "item" and none of "snack". */
 export class Shop {
   private constructor(
-    readonly place: Place,
+    readonly connection: SchemaConnection,
     readonly pool: pg.Pool,
-    /** Connections that nothing else uses, to look from outside. */
-    readonly other: pg.Pool,
+    /** Separate connections, for observing the database from outside the test's transactions. */
+    readonly observer: pg.Pool,
   ) {}
 
   static async open(database: Database): Promise<Shop> {
@@ -42,23 +42,23 @@ export class Shop {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.pool.end(), this.other.end()]);
+    await Promise.all([this.pool.end(), this.observer.end()]);
   }
 
-  /** The state, through connections that nothing else has used. */
+  /** Returns the item's committed quantity and the number of inbox records. */
   async state(item = "item"): Promise<readonly [quantity: number, records: number]> {
-    const { rows } = await this.other.query<{ quantity: string; records: string }>(
+    const { rows } = await this.observer.query<{ quantity: string; records: string }>(
       "SELECT quantity, (SELECT count(*) FROM warifu_inbox) AS records FROM stock WHERE item = $1",
       [item],
     );
     return [Number(rows[0]?.quantity), Number(rows[0]?.records)];
   }
 
-  async want(quantity: number, records: number, item = "item"): Promise<void> {
+  async expectQuantityAndRecords(quantity: number, records: number, item = "item"): Promise<void> {
     expect(await this.state(item)).toEqual([quantity, records]);
   }
 
-  /** A client in a transaction that the test ends; given back when `use` returns. */
+  /** Runs `use` in a transaction that the test must end. The connection is closed afterwards. */
   async inTransaction<T>(use: (tx: pg.PoolClient) => Promise<T>): Promise<T> {
     const tx = await this.pool.connect();
     tx.on("error", () => undefined);
@@ -71,18 +71,18 @@ export class Shop {
   }
 
   /** Makes every record a day older. */
-  async age(): Promise<void> {
-    await this.other.query("UPDATE warifu_inbox SET expires_at = expires_at - INTERVAL '1 day'");
+  async ageRecordsByADay(): Promise<void> {
+    await this.observer.query("UPDATE warifu_inbox SET expires_at = expires_at - INTERVAL '1 day'");
   }
 }
 
 /** Opens a shop that is closed after the test. */
 export type OpenShop = () => Promise<Shop>;
 
-/** Asks until the database says that somebody waits so. */
-export async function untilWaits(shop: Shop, condition: string): Promise<void> {
+/** Polls until a session is blocked on a lock that matches `condition`. */
+export async function waitForBlockedLock(shop: Shop, condition: string): Promise<void> {
   // pg_locks covers the whole server, which other test runs may share.
   const ours = "pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database())";
   const waiting = `SELECT 1 FROM pg_locks WHERE NOT granted AND ${ours} AND ${condition}`;
-  await waitUntil(async () => (await shop.other.query(waiting)).rows.length > 0);
+  await waitUntil(async () => (await shop.observer.query(waiting)).rows.length > 0);
 }

@@ -1,4 +1,4 @@
-/** Real servers and processes that are killed, as `kill -9` does. */
+/** Real servers and workers that are killed with SIGKILL. */
 
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -12,20 +12,20 @@ import { createClient, textOf } from "../../src/index.js";
 import { fileJournal } from "../../src/node.js";
 import { startDev } from "../../src/testing/dev.js";
 import { listen } from "../listen.js";
-import { event, refusal } from "./play.js";
+import { event, expectWarifuError } from "./simulation.js";
 import { workerProgram } from "./processes.js";
 
 const consumer = "stock";
 
-test("a server that is killed between grant and completion, and with every reply", async () => {
+test("the handler runs once when the server is killed during it, or before a claim or completion response arrives", async () => {
   await using server = await startDev();
   const { url, apiKey } = server;
-  let strikes = "";
-  /** Has the server killed when it has answered, and the answer lost. */
+  let killAfterCall = "";
+  /** After the server responds to `killAfterCall`, kills and restarts it, and drops the response. */
   const lossy = async (input: RequestInfo | URL, init?: RequestInit): Promise<Response> => {
     const response = await fetch(input, init);
-    if (strikes === "" || !(input instanceof Request ? input.url : String(input)).endsWith(strikes)) return response;
-    strikes = "";
+    if (killAfterCall === "" || !(input instanceof Request ? input.url : String(input)).endsWith(killAfterCall)) return response;
+    killAfterCall = "";
     await server.kill();
     await server.restart();
     throw new TypeError("the reply is lost");
@@ -33,10 +33,10 @@ test("a server that is killed between grant and completion, and with every reply
   await using client = createClient({ url, apiKey, fetch: lossy });
   for (const call of ["", "/BatchClaim", "/BatchComplete"]) {
     const id = `killed at ${call === "" ? "work" : call}`;
-    strikes = call;
+    killAfterCall = call;
     const fences: bigint[] = [];
     const result = await client.do(event(id), async (grant) => {
-      if (grant.unprotected) throw new Error("nobody protects it");
+      if (grant.unprotected) throw new Error("expected a protected grant");
       fences.push(grant.fence);
       if (call === "") {
         await server.kill();
@@ -44,7 +44,7 @@ test("a server that is killed between grant and completion, and with every reply
       }
       return { body: "once" };
     });
-    expect([id, strikes, result.decision]).toEqual([id, "", "GRANTED"]);
+    expect([id, killAfterCall, result.decision]).toEqual([id, "", "GRANTED"]);
     const again = await client.do(event(id), () => {
       throw new Error("ran twice");
     });
@@ -53,15 +53,15 @@ test("a server that is killed between grant and completion, and with every reply
   }
 });
 
-/** An address that leads to one server, and later to another. */
-async function newAddress(): Promise<{ url: string; leadTo: (url: string) => void; close: () => void }> {
+/** Starts a TCP proxy whose target server can be changed. */
+async function startTcpProxy(): Promise<{ url: string; leadTo: (url: string) => void; close: () => void }> {
   let port = 0;
   const sockets = new Set<Socket>();
-  const address = createServer((near) => {
-    const far = connect(port, "127.0.0.1");
-    for (const [from, to] of [[near, far], [far, near]] as const) {
+  const address = createServer((inbound) => {
+    const outbound = connect(port, "127.0.0.1");
+    for (const [from, to] of [[inbound, outbound], [outbound, inbound]] as const) {
       sockets.add(from);
-      from.on("error", () => undefined); // its close says the same
+      from.on("error", () => undefined); // the close handler cleans up
       from.on("close", () => {
         sockets.delete(from);
         to.destroy();
@@ -81,17 +81,19 @@ async function newAddress(): Promise<{ url: string; leadTo: (url: string) => voi
   };
 }
 
-// What takes over has the store of the first: here its folder, elsewhere its database.
-test("one server's work goes on with another one behind the same address", async () => {
+// The second server uses the first one's data directory, as a replica would use the same database.
+test("a grant from a killed server completes on another server behind the same address", async () => {
   const data = await mkdtemp(join(tmpdir(), "warifu-failover-"));
-  const address = await newAddress();
+  const address = await startTcpProxy();
   const first = await startDev({ args: ["--data", data] });
   address.leadTo(first.url);
   const client = createClient({ url: address.url, apiKey: first.apiKey });
   const left = await client.claim(event("left"));
   if (left.decision !== "GRANTED") throw new Error(left.decision);
   await first.kill();
-  expect(await refusal(client.claim(event("between")))).toMatchObject({ kind: "UNAVAILABLE", onUnavailable: "FAIL_CLOSED" });
+  expect(await expectWarifuError(client.claim(event("between")))).toMatchObject({
+    kind: "UNAVAILABLE", onUnavailable: "FAIL_CLOSED",
+  });
 
   await using second = await startDev({ args: ["--data", data] });
   expect(second.url).not.toBe(first.url);
@@ -112,26 +114,27 @@ test("one server's work goes on with another one behind the same address", async
   await rm(data, { recursive: true });
 });
 
-// The server is away, and then the worker is killed while it runs. The next process tells the
-// server all that the journal knows: what ended has a result, and of the last nobody knows.
-test("a client that is killed while it runs unprotected", async () => {
+// The server is down, and the worker is killed during its second handler. The next process reconciles the journal: the
+// finished run has a result, and the interrupted run is unknown.
+test("the journal of a worker killed while failing open is reconciled by the next process", async () => {
   await using server = await startDev();
   const program = await workerProgram();
   const { url, apiKey } = server;
   await server.kill();
-  const journal = join(program.folder, "journal");
-  const worker = program.hire({ work: "run unprotected", url, apiKey, eventIds: ["ended", "under way"], journal });
+  const journal = join(program.directory, "journal");
+  const worker = program.spawnWorker({ work: "run unprotected", url, apiKey, eventIds: ["ended", "under way"], journal });
   await worker.expect("ended unprotected: true", "ended UNPROTECTED", "under way unprotected: true");
   await worker.kill();
   await server.restart();
 
-  const told: Reconciled[] = [];
-  const all = new EventTarget();
-  const settled = once(all, "told"); // closing cuts off the request that is under way, and makes it again
+  const reconciled: Reconciled[] = [];
+  const notifier = new EventTarget();
+  // Wait for this, because close would cancel and resend the request in flight.
+  const bothReconciled = once(notifier, "reconciled");
   const client = createClient({
     url, apiKey, journal: await fileJournal(journal), failurePolicy: "FAIL_OPEN",
     onReconciled: (r) => {
-      if (told.push(r) === 2) all.dispatchEvent(new Event("told"));
+      if (reconciled.push(r) === 2) notifier.dispatchEvent(new Event("reconciled"));
     },
   });
   let effects = 0;
@@ -141,17 +144,17 @@ test("a client that is killed while it runs unprotected", async () => {
   const again = await client.do(event("ended"), count);
   if (again.decision !== "DUPLICATE") throw new Error(again.decision);
   expect(textOf(again.stored)).toBe("of ended");
-  await settled;
-  expect(told).toMatchObject([
+  await bothReconciled;
+  expect(reconciled).toMatchObject([
     { eventId: "ended", ran: true, settlement: "RECORDED", state: "COMPLETED" },
     { eventId: "under way", ran: false, settlement: "UNKNOWN_RUN", state: "ABSENT" },
   ]);
-  expect(told[1]).toHaveProperty("findingId", expect.stringMatching(/./));
+  expect(reconciled[1]).toHaveProperty("findingId", expect.stringMatching(/./));
   await client.close();
 
-  // The event comes again, and the journal is empty.
-  const next = createClient({ url, apiKey, journal: await fileJournal(journal), onReconciled: (r) => told.push(r) });
+  // The interrupted event is granted on redelivery, and nothing is left to reconcile.
+  const next = createClient({ url, apiKey, journal: await fileJournal(journal), onReconciled: (r) => reconciled.push(r) });
   expect(await next.do(event("under way"), count)).toMatchObject({ decision: "GRANTED" });
   await next.close();
-  expect([effects, told.length]).toEqual([1, 2]);
+  expect([effects, reconciled.length]).toEqual([1, 2]);
 });

@@ -4,61 +4,66 @@ import { describe, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import type { Client, Handler } from "../../src/index.js";
 import type { Fault, MemoryServer } from "../../src/testing.js";
-import { consumer, deliver, event, hour, Ledger, minute, newServer, play, refusal, second } from "./play.js";
+import {
+  consumer, deliverUntilAccepted, event, hour, Ledger, minute, newServer, runSimulated, expectWarifuError, second,
+} from "./simulation.js";
 
 const idsOf = (n: number): string[] => Array.from({ length: n }, (_, i) => String(i));
 
 /** Runs n events whose completions cannot be delivered for twice their lease. */
-async function strand(server: MemoryServer, client: Client, n: number, handler: Handler): Promise<Fault> {
+async function runWithCompletionsBlocked(server: MemoryServer, client: Client, n: number, handler: Handler): Promise<Fault> {
   const down = server.unavailable(0, "complete");
-  const errors = await Promise.all(idsOf(n).map((id) => refusal(client.do(event(id), handler))));
+  const errors = await Promise.all(idsOf(n).map((id) => expectWarifuError(client.do(event(id), handler))));
   expect(errors.every((e) => e.kind === "UNAVAILABLE" && e.applied && e.outcomeUnknown)).toBe(true);
   await sleep(minute / 2);
   return down;
 }
 
 describe.each([{}, { hold: true }, { failOpen: true }])("an outage longer than the lease, %o", (policy) => {
-  test.each(["redelivery", "background", "close"])("is recorded by %s", (by) => play(async () => {
-    const [server, ledger] = [newServer(), new Ledger()];
-    server.consumer(consumer, policy);
-    const client = server.client();
-    (await strand(server, client, 8, ledger.handler(0))).end();
-    if (by === "background") await sleep(5 * second);
-    if (by === "close") await client.close();
-    const next = by === "redelivery" ? client : server.client();
-    for (const id of idsOf(8)) {
-      expect((await next.do(event(id), ledger.handler(0))).decision).toBe("DUPLICATE");
-    }
-  }));
+  test.each(["redelivery", "background", "close"])(
+    "the pending completions are recorded by %s",
+    (trigger) => runSimulated(async () => {
+      const [server, ledger] = [newServer(), new Ledger()];
+      server.consumer(consumer, policy);
+      const client = server.client();
+      (await runWithCompletionsBlocked(server, client, 8, ledger.handler(0))).end();
+      if (trigger === "background") await sleep(5 * second);
+      if (trigger === "close") await client.close();
+      const next = trigger === "redelivery" ? client : server.client();
+      for (const id of idsOf(8)) {
+        expect((await next.do(event(id), ledger.handler(0))).decision).toBe("DUPLICATE");
+      }
+    }),
+  );
 });
 
-test("a takeover by the same client records the pending completion", () => play(async () => {
+test("a takeover by the same client records the pending completion", () => runSimulated(async () => {
   const [server, ledger] = [newServer(), new Ledger()];
   const client = server.client();
   const down = server.unavailable(0, "complete");
-  const first = refusal(client.do(event("e"), ledger.handler(2 * second), { leaseMs: 10 * second }));
+  const first = expectWarifuError(client.do(event("e"), ledger.handler(2 * second), { leaseMs: 10 * second }));
   await sleep(second);
-  await Promise.all([first, refusal(client.do(event("e"), ledger.handler(0), { waitMs: 20 * second }))]);
+  await Promise.all([first, expectWarifuError(client.do(event("e"), ledger.handler(0), { waitMs: 20 * second }))]);
   down.end();
-  await deliver(client, event("e"), ledger.handler(0));
+  await deliverUntilAccepted(client, event("e"), ledger.handler(0));
   expect([ledger.fences("e").length, server.lookup(consumer, "e").attempt]).toEqual([1, 2]);
 }));
 
-test("a pending completion yields to another owner", () => play(async () => {
+test("a pending completion yields to another owner", () => runSimulated(async () => {
   const server = newServer();
   const client = server.client();
-  const down = await strand(server, client, 1, () => undefined);
+  const down = await runWithCompletionsBlocked(server, client, 1, () => undefined);
   await server.client().record(event("0"), { outcome: "REJECTED" });
   down.end();
-  expect(await deliver(client, event("0"), () => undefined)).toMatchObject({ stored: { outcome: "REJECTED" } });
+  expect(await deliverUntilAccepted(client, event("0"), () => undefined)).toMatchObject({ stored: { outcome: "REJECTED" } });
   await client.close();
 }));
 
-test.each([23, 24])("close reports pending completions until they expire: %d h", (hours) => play(async () => {
+test.each([23, 24])("close reports pending completions until they expire: %d h", (hours) => runSimulated(async () => {
   const server = newServer();
   const client = server.client();
-  await strand(server, client, 1, () => undefined);
+  await runWithCompletionsBlocked(server, client, 1, () => undefined);
   vi.setSystemTime(Date.now() + hours * hour);
-  if (hours < 24) expect(await refusal(client.close())).toMatchObject({ kind: "UNAVAILABLE", reason: "NOT_RECORDED" });
+  if (hours < 24) expect(await expectWarifuError(client.close())).toMatchObject({ kind: "UNAVAILABLE", reason: "NOT_RECORDED" });
   else await client.close();
 }));

@@ -1,4 +1,4 @@
-/** Worker processes, and signals to them. */
+/** Starts worker processes and sends them signals. */
 
 import type { ChildProcessByStdio } from "node:child_process";
 import { spawn } from "node:child_process";
@@ -13,15 +13,15 @@ import { afterAll, expect } from "vitest";
 import { bundleForNode } from "../bundle.js";
 import type { Task } from "./worker.js";
 
-/** The worker's program for Node, and room for files of a test. */
+/** The bundled worker program, and a temporary directory for the test's files. */
 export interface Program extends AsyncDisposable {
-  readonly folder: string;
-  hire(task: Task): Worker;
+  readonly directory: string;
+  spawnWorker(task: Task): Worker;
 }
 
 let program: Promise<Program> | undefined;
 
-/** The program of all tests of a file. */
+/** Returns the program that all tests of a file share. */
 export function workerProgram(): Promise<Program> {
   return (program ??= buildProgram());
 }
@@ -30,26 +30,26 @@ afterAll(async () => {
   await (await program)?.[Symbol.asyncDispose]();
 });
 
-/** Bundles the worker, as it is written now. */
+/** Bundles the worker from its current source. */
 async function buildProgram(): Promise<Program> {
-  const folder = await mkdtemp(join(tmpdir(), "warifu-worker-"));
-  await bundleForNode(new URL("worker.ts", import.meta.url), join(folder, "worker.mjs"));
+  const directory = await mkdtemp(join(tmpdir(), "warifu-worker-"));
+  await bundleForNode(new URL("worker.ts", import.meta.url), join(directory, "worker.mjs"));
   const workers: Worker[] = [];
   return {
-    folder,
-    hire: (task) => {
-      const worker = new Worker(join(folder, "worker.mjs"), task);
+    directory,
+    spawnWorker: (task) => {
+      const worker = new Worker(join(directory, "worker.mjs"), task);
       workers.push(worker);
       return worker;
     },
     [Symbol.asyncDispose]: async () => {
       for (const worker of workers) await worker.kill();
-      await rm(folder, { recursive: true, force: true });
+      await rm(directory, { recursive: true, force: true });
     },
   };
 }
 
-/** A worker process and what it says. */
+/** A worker process. `expect` checks the next lines of its output. */
 export class Worker {
   private readonly child: ChildProcessByStdio<Writable, Readable, null>;
   private readonly lines: AsyncIterator<string>;
@@ -63,23 +63,22 @@ export class Worker {
 
   async expect(...lines: readonly string[]): Promise<void> {
     for (const line of lines) {
-      const said = await this.lines.next();
-      expect(said.done === true ? "nothing more" : said.value).toBe(line);
+      const next = await this.lines.next();
+      expect(next.done === true ? "nothing more" : next.value).toBe(line);
     }
   }
 
-  tell(line: string): void {
+  writeLine(line: string): void {
     this.child.stdin.write(`${line}\n`);
   }
 
   /** Resumes a worker that pauses itself. The signal repeats because the pause may not have started yet. */
-  goOn(): void {
+  resume(): void {
     const timer = setInterval(() => this.child.kill("SIGCONT"), 20);
     void this.ended.finally(() => { clearInterval(timer); });
   }
 
-  /** Its end by itself. */
-  async end(): Promise<void> {
+  async expectCleanExit(): Promise<void> {
     await this.ended;
     expect(this.child.exitCode).toBe(0);
   }

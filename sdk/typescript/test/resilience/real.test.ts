@@ -1,4 +1,4 @@
-/** What goes wrong in real time, and with real processes. */
+/** Runs the resilience tests that use real time and real processes. */
 
 import "./scenarios.js";
 import "./killed.js";

@@ -6,9 +6,9 @@ import type { Completion } from "../../src/index.js";
 import { createClient, dispositionOf } from "../../src/index.js";
 import { startDev } from "../../src/testing/dev.js";
 import { hangTimeoutMs, stopClocks } from "../time.js";
-import { consumer, deliver, event, refusal } from "./play.js";
+import { consumer, deliverUntilAccepted, event, expectWarifuError } from "./simulation.js";
 
-test("a server is killed for longer than the lease", async () => {
+test("the handler runs once when the server is down for longer than the lease", async () => {
   await using server = await startDev();
   await using client = createClient({ url: server.url, apiKey: server.apiKey });
   const handler = vi.fn(() => ({ body: "once" }));
@@ -21,9 +21,9 @@ test("a server is killed for longer than the lease", async () => {
     await sleep(leaseMs);
     return handler();
   }, { leaseMs });
-  expect(await refusal(work)).toMatchObject({ kind: "UNAVAILABLE", applied: true });
+  expect(await expectWarifuError(work)).toMatchObject({ kind: "UNAVAILABLE", applied: true });
   await server.restart();
-  expect((await deliver(client, event("e"), handler)).decision).toBe("DUPLICATE");
+  expect((await deliverUntilAccepted(client, event("e"), handler)).decision).toBe("DUPLICATE");
   expect(handler).toHaveBeenCalledOnce();
 });
 
@@ -47,7 +47,7 @@ const completions = Object.entries<unknown>({
   "rejected in lower case": { outcome: "rejected" },
 });
 
-test.each([false, true])("an invalid completion runs once, unprotected: %s", async (unprotected) => {
+test.each([false, true])("an invalid completion is stored without its result, unprotected: %s", async (unprotected) => {
   await using server = await startDev();
   const options = { url: server.url, apiKey: server.apiKey };
   const client = createClient({ ...options, failurePolicy: "FAIL_OPEN", closeTimeoutMs: hangTimeoutMs });
@@ -58,7 +58,7 @@ test.each([false, true])("an invalid completion runs once, unprotected: %s", asy
       expect((await work).decision).toBe(unprotected ? "UNPROTECTED" : "GRANTED");
       return;
     }
-    const error = await refusal(work);
+    const error = await expectWarifuError(work);
     expect(error).toMatchObject({ kind: "INVALID", reason: "RESULT_OMITTED", applied: true });
     expect(dispositionOf(error).kind).toBe("NACK");
   }));

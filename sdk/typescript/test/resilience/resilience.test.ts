@@ -1,11 +1,11 @@
-/** What goes wrong in simulated time. One file: each is a process that loads everything anew. */
+/** Runs the resilience tests that use simulated time. They share one entry file because each test file loads the SDK again. */
 
 import "./lost-reply.js";
 import "./restart.js";
 import "./skew.js";
-import "./crowd.js";
+import "./concurrent-callers.js";
 import "./outage.js";
 import "./pending.js";
-import { simulateTime } from "./play.js";
+import { simulateTime } from "./simulation.js";
 
 simulateTime();

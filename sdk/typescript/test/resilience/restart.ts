@@ -5,49 +5,50 @@ import { sleep } from "../../src/runtime/clock.js";
 import { textOf } from "../../src/index.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";
-import { consumer, deliver, event, Ledger, newServer, play, second } from "./play.js";
+import { consumer, deliverUntilAccepted, event, Ledger, newServer, runSimulated, second } from "./simulation.js";
 
 const workers = 8;
 const events = soak(5, 200);
 const restarts = soak(4, 60);
 
-/** What befalls one delivery, and one start of the server. */
-const trouble = fc.record({ lost: fc.integer({ min: 1, max: 2 }), takesMs: fc.nat(499) });
-const end = fc.record({ afterMs: fc.nat(1999), crash: fc.boolean() });
-const course = fc.record({
-  deliveries: fc.array(fc.array(trouble, { minLength: events, maxLength: events }), { minLength: workers, maxLength: workers }),
-  ends: fc.array(end, { minLength: restarts, maxLength: restarts }),
+/** The faults of one delivery, and of one run of the server. */
+const deliveryFault = fc.record({ lost: fc.integer({ min: 1, max: 2 }), takesMs: fc.nat(499) });
+const shutdown = fc.record({ afterMs: fc.nat(1999), crash: fc.boolean() });
+const schedule = fc.record({
+  deliveries: fc.array(
+    fc.array(deliveryFault, { minLength: events, maxLength: events }), { minLength: workers, maxLength: workers },
+  ),
+  ends: fc.array(shutdown, { minLength: restarts, maxLength: restarts }),
 });
 
-// Completions outlive the server that they were made for, and grants that nobody heard of
-// lapse: every event is accepted, and every handler runs once.
-test("restarts and crashes under load", async () => {
-  const property = fc.asyncProperty(course, async ({ deliveries, ends }) => {
+// Completions are resent to the restarted server, and grants whose responses were lost expire.
+test("every event is accepted and runs once despite restarts, crashes and lost responses", async () => {
+  const property = fc.asyncProperty(schedule, async ({ deliveries, ends }) => {
     const server = newServer();
     const ledger = new Ledger();
-    const work = deliveries.map(async (troubles, worker) => {
+    const work = deliveries.map(async (faults, worker) => {
       const link = server.newLink();
       const client = link.client({ tryTimeoutMs: second });
-      for (const [n, { lost, takesMs }] of troubles.entries()) {
+      for (const [n, { lost, takesMs }] of faults.entries()) {
         link.loseReplies(lost);
         // Each event has two deliveries.
-        await deliver(client, event(`${Math.floor(worker / 2)}-${n}`), ledger.handler(takesMs), { waitMs: second });
+        await deliverUntilAccepted(client, event(`${Math.floor(worker / 2)}-${n}`), ledger.handler(takesMs), { waitMs: second });
       }
     });
-    const trouble = async (): Promise<void> => {
+    const restartRepeatedly = async (): Promise<void> => {
       for (const { afterMs, crash } of ends) {
         await sleep(afterMs);
         if (crash) server.crash();
         else server.restart();
       }
     };
-    await play(() => Promise.all([...work, trouble()]));
+    await runSimulated(() => Promise.all([...work, restartRepeatedly()]));
     for (let worker = 0; worker < workers / 2; worker++) {
       for (let n = 0; n < events; n++) {
         const id = `${worker}-${n}`;
-        const kept = server.lookup(consumer, id);
-        expect([id, kept.state, ledger.fences(id)]).toEqual([id, "COMPLETED", [kept.fence]]);
-        expect(textOf(kept.stored!)).toBe(`of ${id}`);
+        const record = server.lookup(consumer, id);
+        expect([id, record.state, ledger.fences(id)]).toEqual([id, "COMPLETED", [record.fence]]);
+        expect(textOf(record.stored!)).toBe(`of ${id}`);
       }
     }
   });

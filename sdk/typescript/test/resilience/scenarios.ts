@@ -3,8 +3,8 @@
 import { test } from "vitest";
 import { claims } from "./claims.js";
 import { handlers } from "./handlers.js";
-import { Scene } from "./scene.js";
+import { Fixture } from "./fixture.js";
 
 for (const [i, [title, run]] of Object.entries({ ...claims, ...handlers }).entries()) {
-  test(title, () => run(new Scene(`scenario-${i}`)));
+  test(title, () => run(new Fixture(`scenario-${i}`)));
 }

@@ -1,27 +1,26 @@
-/** Clocks that do not agree, and clocks that jump. */
+/** Clock skew between client and server, and clock jumps. */
 
 import { describe, expect, test, vi } from "vitest";
 import { leaseClock, sleep } from "../../src/runtime/clock.js";
 import { WarifuError } from "../../src/index.js";
 import { soak } from "../soak.js";
-import { consumer, event, hour, minute, newServer, play, refusal, second } from "./play.js";
+import { consumer, event, hour, minute, newServer, runSimulated, expectWarifuError, second } from "./simulation.js";
 
 const leaseMs = 10 * second;
 const year = 365 * 24 * hour;
 
-// Leases are counted from when the client sent, on its own clock, and the server's are its
-// own: what is held stays held, and what is late is late.
+// The client measures a lease on its own clock, from when it sent the request. Skew therefore has no effect.
 test.each([
-  ["alike", 0], ["behind", -hour], ["ahead", hour], ["a year ahead", year], ["a year behind", -year],
-])("the server's clock is %s", async (_, skewMs) => {
+  ["in sync", 0], ["behind", -hour], ["ahead", hour], ["a year ahead", year], ["a year behind", -year],
+])("leases are renewed and expire on time when the server's clock is %s", async (_, skewMs) => {
   const server = newServer(skewMs);
   expect(server.clock.now().getTime() - Date.now()).toBe(skewMs);
   const client = server.client();
   const other = server.client();
   const longMs = leaseMs * soak(4, 30);
-  await play(async () => {
+  await runSimulated(async () => {
     const result = await client.do(event("e"), async (grant, signal) => {
-      if (grant.unprotected) throw new Error("nobody protects it");
+      if (grant.unprotected) throw new Error("expected a protected grant");
       expect(Math.abs(grant.leaseUntilMs - leaseClock() - leaseMs)).toBeLessThan(1);
       for (let ms = 0; ms < longMs; ms += leaseMs / 2) {
         const got = await other.claim(event("e"));
@@ -36,7 +35,7 @@ test.each([
     if (abandoned.decision !== "GRANTED") throw new Error(abandoned.decision);
     await sleep(abandoned.grant.leaseUntilMs - leaseClock());
     const taken = await other.claim(event("f"));
-    expect([taken.decision, server.lookup(consumer, "f").attempt], "when the client's clock says that the lease is over")
+    expect([taken.decision, server.lookup(consumer, "f").attempt], "at the lease deadline on the client's clock")
       .toEqual(["GRANTED", 2]);
   });
 });
@@ -44,48 +43,48 @@ test.each([
 test.each([
   ["a minute in the future", -minute, "GRANTED"], ["an hour old", hour, "GRANTED"],
   ["an hour in the future", -hour, "INVALID"], ["three days old", 72 * hour, "TOO_OLD"],
-])("an event that is %s by the server's clock, whatever the client's says", async (_, ageMs, want) => {
+])("an event that is %s is judged by the server's clock, not the client's", async (_, ageMs, want) => {
   const server = newServer(year);
-  const asked = { ...event("e"), time: new Date(server.clock.now().getTime() - ageMs) };
+  const timedEvent = { ...event("e"), time: new Date(server.clock.now().getTime() - ageMs) };
   const client = server.client();
   const kind = (e: unknown): unknown => (e instanceof WarifuError ? e.kind : e);
-  expect(await play(() => client.claim(asked).then((c) => c.decision, kind))).toBe(want);
+  expect(await runSimulated(() => client.claim(timedEvent).then((c) => c.decision, kind))).toBe(want);
 });
 
-describe("a clock jumps under a lease", () => {
+describe("a clock jump during a lease", () => {
   test.each([
-    ["the server's, by less than the lease", 5 * second, false],
-    ["the server's, by more than the lease", 11 * second, true],
-    ["the server's, back", -hour, false],
+    ["the server's clock jumps by less than the lease: the lease is kept", 5 * second, false],
+    ["the server's clock jumps by more than the lease: the lease is lost", 11 * second, true],
+    ["the server's clock jumps back: the lease is kept", -hour, false],
   ])("%s", async (_, jumpMs, lost) => {
     const server = newServer();
-    await play(async () => {
+    await runSimulated(async () => {
       const work = server.client().do(event("e"), async (_grant, signal) => {
         server.clock.advance(jumpMs);
         if (!(await sleep(minute, signal))) throw signal.reason;
       }, { leaseMs });
-      if (lost) expect(await refusal(work)).toMatchObject({ kind: "LEASE_LOST", cause: { kind: "STALE" } });
+      if (lost) expect(await expectWarifuError(work)).toMatchObject({ kind: "LEASE_LOST", cause: { kind: "STALE" } });
       else expect(await work).toMatchObject({ decision: "GRANTED" });
     });
   });
 
-  // A machine that slept: its monotonic clock stood still, and only the wall clock tells. No
-  // heartbeat is answered, so that the client is on its own.
+  // After a machine sleeps, only its wall clock has advanced. Every extension fails, so the client must detect the expiry
+  // itself.
   test.each([
-    ["the client's wall clock, on", 41 * second, 10 * second],
-    ["the client's wall clock, back", -hour, 39 * second],
+    ["the client's wall clock jumps past the lease: the lease is lost early", 41 * second, 10 * second],
+    ["the client's wall clock jumps back: the lease is lost on time", -hour, 39 * second],
   ])("%s", async (_, jumpMs, lostAfterMs) => {
     const server = newServer();
     server.unavailable(0, "extend");
-    await play(async () => {
-      const began = performance.now();
+    await runSimulated(async () => {
+      const start = performance.now();
       const work = server.client().do(event("e"), async (_grant, signal) => {
         const slept = sleep(minute, signal); // reading the signal after the jump would abort it at once
         vi.setSystemTime(Date.now() + jumpMs);
         if (!(await slept)) throw signal.reason;
       }, { leaseMs: 40 * second });
-      expect(await refusal(work)).toMatchObject({ kind: "LEASE_LOST" });
-      expect(Math.abs(performance.now() - began - lostAfterMs)).toBeLessThan(10);
+      expect(await expectWarifuError(work)).toMatchObject({ kind: "LEASE_LOST" });
+      expect(Math.abs(performance.now() - start - lostAfterMs)).toBeLessThan(10);
     });
   });
 });

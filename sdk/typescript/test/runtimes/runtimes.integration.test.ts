@@ -10,7 +10,7 @@ import { balance } from "../balancer.js";
 import { tapStreams } from "../stream-tap.js";
 import { hangTimeoutMs, waitUntil } from "../time.js";
 import { bun, chromium, deno } from "./programs.js";
-import { here, lines, runCommand, runOnStreams, settings } from "./scenario.js";
+import { runtimesDirectory, expectedOutput, runCommand, runOnStreams, settings } from "./scenario.js";
 import { serveSite } from "./site.js";
 
 // Nothing but what is installed, and the permissions that a client needs.
@@ -22,18 +22,20 @@ const commands: readonly (readonly [name: string, program: () => string, args: r
   ["deno", deno, denoArgs],
 ];
 
-test.concurrent.each(commands)("%s", async (name, program, args) => {
-  expect(await runCommand(name, program(), args)).toEqual(lines);
+test.concurrent.each(commands)("%s claims, completes and replays events", async (name, program, args) => {
+  expect(await runCommand(name, program(), args)).toEqual(expectedOutput);
 });
 
 test.concurrent.each(commands)("%s uses streams, and exits when they are idle", async (name, program, args) => {
   expect(await runOnStreams(name, program(), args)).toBe("idle\n");
 });
 
-test.concurrent.each(commands)("%s leaves the connections of a frozen server", async (name, program, args) => {
+test.concurrent.each(commands)("%s reconnects when its connections to a server freeze", async (name, program, args) => {
   using balancer = await balance(settings(name).url);
-  const given = JSON.stringify({ ...settings(name), url: balancer.url });
-  const running = promisify(execFile)(program(), [...args, join(here, "frozen.js"), given], { cwd: here });
+  const config = JSON.stringify({ ...settings(name), url: balancer.url });
+  const running = promisify(execFile)(
+    program(), [...args, join(runtimesDirectory, "frozen.js"), config], { cwd: runtimesDirectory },
+  );
   running.child.stdout?.once("data", () => {
     balancer.freeze();
     running.child.stdin?.end();
@@ -44,19 +46,23 @@ test.concurrent.each(commands)("%s leaves the connections of a frozen server", a
 test.concurrent.each(commands)("%s exits after close although its stream is frozen", async (name, program, args) => {
   await using tap = await tapStreams(settings(name).url);
   using balancer = await balance(tap.url);
-  const given = JSON.stringify({ ...settings(name), url: balancer.url });
-  const running = promisify(execFile)(program(), [...args, join(here, "frozen-stream.js"), given], { cwd: here, timeout: 30_000 });
+  const config = JSON.stringify({ ...settings(name), url: balancer.url });
+  const running = promisify(execFile)(
+    program(), [...args, join(runtimesDirectory, "frozen-stream.js"), config], { cwd: runtimesDirectory, timeout: 30_000 },
+  );
   await Promise.race([running, waitUntil(() => tap.messages >= 10)]);
   balancer.freeze();
   running.child.stdin?.end();
   expect((await running).stdout).toBe("closed\n");
 });
 
-test.concurrent("deno stays on HTTP without the permission that ws needs, and says so", async () => {
+test.concurrent("deno stays on HTTP without the permission that ws needs, and warns once", async () => {
   await using tap = await tapStreams(settings("deno").url);
   const args = denoArgs.filter((arg) => arg !== "--allow-env");
-  const given = JSON.stringify({ ...settings("deno-without-env"), url: tap.url });
-  const running = promisify(execFile)(deno(), [...args, join(here, "streams.js"), given], { cwd: here });
+  const config = JSON.stringify({ ...settings("deno-without-env"), url: tap.url });
+  const running = promisify(execFile)(
+    deno(), [...args, join(runtimesDirectory, "streams.js"), config], { cwd: runtimesDirectory },
+  );
   await Promise.race([running, waitUntil(() => tap.batches >= 100)]);
   running.child.stdin?.end();
   expect((await running).stderr.match(/needs --allow-env=WS_NO_BUFFER_UTIL/g)).toHaveLength(1);
@@ -64,35 +70,37 @@ test.concurrent("deno stays on HTTP without the permission that ws needs, and sa
 });
 
 test.concurrent("bun sends the same content types with the middleware, and in a replay", async () => {
-  const args = ["--no-install", join(here, "content-types.js"), JSON.stringify(settings("bun"))];
-  const received = JSON.parse((await promisify(execFile)(bun(), args, { cwd: here })).stdout) as Record<string, string[]>;
+  const args = ["--no-install", join(runtimesDirectory, "content-types.js"), JSON.stringify(settings("bun"))];
+  const received = JSON.parse(
+    (await promisify(execFile)(bun(), args, { cwd: runtimesDirectory })).stdout,
+  ) as Record<string, string[]>;
   expect(received["text"]![0]).toBe("200 text/plain;charset=utf-8 4");
   for (const [kind, [bare, ...wrapped]] of Object.entries(received)) expect(new Set(wrapped), kind).toEqual(new Set([bare]));
 });
 
-test.concurrent("Chromium: a page, and a worker of it", async () => {
-  await using site = await serveSite(await bundled(join(here, "browser.js")), settings("site").url);
+test.concurrent("Chromium claims, completes and replays events in a page and in a web worker", async () => {
+  await using site = await serveSite(await bundled(join(runtimesDirectory, "browser.js")), settings("site").url);
   await using browser = await browsers.launch({
     executablePath: chromium(),
     args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
   });
   const page = await browser.newPage();
-  const faults: string[] = [];
-  page.on("pageerror", (error) => faults.push(error.message));
-  page.on("console", (message) => faults.push(message.text()));
+  const consoleOutput: string[] = [];
+  page.on("pageerror", (error) => consoleOutput.push(error.message));
+  page.on("console", (message) => consoleOutput.push(message.text()));
   await page.goto(site.url, { waitUntil: "load", timeout: hangTimeoutMs });
-  for (const place of ["inPage", "inWorker"]) {
-    const said = await page.evaluate(
-      // The page's own functions, which are told the page's own address.
-      ([name, given]) => (globalThis as unknown as Record<string, (given: object) => Promise<string[]>>)[name]!(given),
-      [place, { ...settings(place), url: site.url }] as const,
+  for (const entryPoint of ["inPage", "inWorker"]) {
+    const output = await page.evaluate(
+      // browser.js defines these functions in the page.
+      ([name, config]) => (globalThis as unknown as Record<string, (config: object) => Promise<string[]>>)[name]!(config),
+      [entryPoint, { ...settings(entryPoint), url: site.url }] as const,
     );
-    expect(said, place).toEqual(lines);
+    expect(output, entryPoint).toEqual(expectedOutput);
   }
-  expect(faults).toEqual([]);
+  expect(consoleOutput).toEqual([]);
 });
 
-/** One file with all that `entry` needs, and nothing put in the place of what only Node has. */
+/** Bundles `entry` for the browser, without polyfills for Node modules. */
 async function bundled(entry: string): Promise<string> {
   const bundle = await rolldown({ input: entry, platform: "browser" });
   const { output } = await bundle.generate({ format: "esm", minify: true, codeSplitting: false });

@@ -9,10 +9,10 @@ import { promisify } from "node:util";
 import { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { root } from "../built.js";
-import { here, lines, runCommand, runOnStreams, settings } from "./scenario.js";
+import { runtimesDirectory, expectedOutput, runCommand, runOnStreams, settings } from "./scenario.js";
 
-test.concurrent("node", async () => {
-  expect(await runCommand("node", process.execPath, [])).toEqual(lines);
+test.concurrent("node claims, completes and replays events", async () => {
+  expect(await runCommand("node", process.execPath, [])).toEqual(expectedOutput);
 });
 
 test.concurrent("node uses streams, and an idle one does not keep it alive", async () => {
@@ -20,18 +20,18 @@ test.concurrent("node uses streams, and an idle one does not keep it alive", asy
 });
 
 test.concurrent.each(["index.mjs", "index.cjs"])("node loads no other package for %s", async (entry) => {
-  const folder = await mkdtemp(join(tmpdir(), "warifu-dist-")); // it has no node_modules
+  const directory = await mkdtemp(join(tmpdir(), "warifu-dist-")); // it has no node_modules
   try {
-    await cp(join(root, "dist"), folder, { recursive: true });
+    await cp(join(root, "dist"), directory, { recursive: true });
     const script = `import("./${entry}").then(({ createClient }) => console.log(typeof createClient))`;
-    expect((await promisify(execFile)(process.execPath, ["--eval", script], { cwd: folder })).stdout).toBe("function\n");
+    expect((await promisify(execFile)(process.execPath, ["--eval", script], { cwd: directory })).stdout).toBe("function\n");
   } finally {
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   }
 });
 
-test.concurrent("a thread of Node's", async () => {
-  const worker = new Worker(join(here, "worker.js"), { workerData: settings("thread") });
-  const said = await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));
-  expect(said).toEqual(lines);
+test.concurrent("a worker thread claims, completes and replays events", async () => {
+  const worker = new Worker(join(runtimesDirectory, "worker.js"), { workerData: settings("thread") });
+  const output = await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));
+  expect(output).toEqual(expectedOutput);
 });

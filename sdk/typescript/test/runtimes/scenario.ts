@@ -10,9 +10,9 @@ import { tapStreams } from "../stream-tap.js";
 import { waitUntil } from "../time.js";
 
 const run = promisify(execFile);
-export const here = join(root, "test/runtimes");
+export const runtimesDirectory = join(root, "test/runtimes");
 
-export const lines = [
+export const expectedOutput = [
   "first: GRANTED, fence true",
   "while it works: IN_PROGRESS",
   "replay: DUPLICATE, reserved 3, text/plain, by the first",
@@ -34,14 +34,20 @@ export const settings = (name: string) => ({ url: server.url, apiKey: server.api
 
 /** Runs program.js in a command-line runtime and returns its output lines. */
 export async function runCommand(name: string, program: string, args: readonly string[]): Promise<string[]> {
-  const { stdout } = await run(program, [...args, join(here, "command.js"), JSON.stringify(settings(name))], { cwd: here });
+  const { stdout } = await run(
+    program, [...args, join(runtimesDirectory, "command.js"), JSON.stringify(settings(name))], { cwd: runtimesDirectory },
+  );
   return stdout.trimEnd().split("\n");
 }
 
 /** Runs streams.js until it has sent pairs on a stream, and returns its output. */
 export async function runOnStreams(name: string, program: string, args: readonly string[]): Promise<string> {
   await using tap = await tapStreams(server.url);
-  const running = run(program, [...args, join(here, "streams.js"), JSON.stringify({ ...settings(name), url: tap.url })], { cwd: here });
+  const running = run(
+    program,
+    [...args, join(runtimesDirectory, "streams.js"), JSON.stringify({ ...settings(name), url: tap.url })],
+    { cwd: runtimesDirectory },
+  );
   const paired = waitUntil(() => tap.pairs >= 10 || running.child.exitCode !== null);
   await Promise.race([running, paired]).finally(() => running.child.stdin?.end());
   const { stdout, stderr } = await running;

@@ -1,4 +1,4 @@
-/** A web site on loopback: a page, its script, and the API under the same origin, as a browser wants it. */
+/** Serves a page and its script on loopback, and proxies the API under the same origin so that a browser needs no CORS. */
 
 import { type Agent, type IncomingMessage, request, type ServerResponse } from "node:http";
 import { type RunningHttp, startHttp } from "../listen.js";
@@ -19,9 +19,9 @@ export function serveSite(script: string, api: string): Promise<RunningHttp> {
 }
 
 export function forward(req: IncomingMessage, res: ServerResponse, api: string, agent?: Agent): void {
-  const onward = request(new URL(req.url ?? "/", api), { method: req.method, headers: req.headers, agent }, (answer) => {
-    res.writeHead(answer.statusCode ?? 502, answer.headers);
-    answer.pipe(res);
+  const onward = request(new URL(req.url ?? "/", api), { method: req.method, headers: req.headers, agent }, (response) => {
+    res.writeHead(response.statusCode ?? 502, response.headers);
+    response.pipe(res);
   });
   onward.once("error", (error) => res.writeHead(502).end(error.message));
   req.pipe(onward);

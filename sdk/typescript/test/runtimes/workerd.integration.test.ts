@@ -51,137 +51,137 @@ const callsInFlightMax = 6;
 test.each([["fetch", current], ["hono", current], ["webhook", current], ["do", current], ["jwt", current], ["jwt", old]])(
   "60 concurrent requests to %s have 60 recorded effects (compatibility date %s)",
   async (route, compatibilityDate) => {
-    const w = await start({ compatibilityDate, callsInFlightMax });
-    const replies = await Promise.all(keys(60).map((key) => w.post(route, key)));
+    const worker = await start({ compatibilityDate, callsInFlightMax });
+    const replies = await Promise.all(keys(60).map((key) => worker.post(route, key)));
     expect(replies.filter(({ status }) => status !== 200)).toEqual([]);
-    for (const reply of replies) expect(await w.recorded(reply.eventId)).toBe(true);
-    expect(w.site.effects.sort()).toEqual(keys(60));
+    for (const reply of replies) expect(await worker.recorded(reply.eventId)).toBe(true);
+    expect(worker.backend.effects.sort()).toEqual(keys(60));
   },
 );
 
 test("a burst of 600 requests has 600 recorded effects, if clients retry those that the server sheds", async () => {
-  const w = await start();
+  const worker = await start();
   const send = async (key: string): Promise<string> => {
-    let reply = await w.post("fetch", key);
-    while (reply.status === 503 || reply.status === 409) reply = await sleep(1000).then(() => w.post("fetch", key));
+    let reply = await worker.post("fetch", key);
+    while (reply.status === 503 || reply.status === 409) reply = await sleep(1000).then(() => worker.post("fetch", key));
     expect(reply.text).toBe("done");
     return reply.eventId;
   };
-  for (const id of await Promise.all(keys(600).map(send))) expect(await w.recorded(id)).toBe(true);
-  expect(w.site.effects.sort()).toEqual(keys(600));
+  for (const id of await Promise.all(keys(600).map(send))) expect(await worker.recorded(id)).toBe(true);
+  expect(worker.backend.effects.sort()).toEqual(keys(600));
 });
 
 describe.concurrent("when requests overlap", () => {
   test.each([current, old])("retries wait for a handler that outlasts its first lease (%s)", async (compatibilityDate) => {
-    const w = await start({ compatibilityDate, leaseMs: 4000, waitMs: 30_000 });
-    w.site.during = () => sleep(4500);
-    const first = w.post("fetch");
-    await waitUntil(() => w.site.effects.length > 0);
-    const replies = await Promise.all([first, ...keys(10).map(() => w.post("fetch"))]);
+    const worker = await start({ compatibilityDate, leaseMs: 4000, waitMs: 30_000 });
+    worker.backend.during = () => sleep(4500);
+    const first = worker.post("fetch");
+    await waitUntil(() => worker.backend.effects.length > 0);
+    const replies = await Promise.all([first, ...keys(10).map(() => worker.post("fetch"))]);
     expect(replies.map(({ text }) => text)).toEqual(Array(11).fill("done"));
-    expect(w.site.effects).toEqual(["k"]);
+    expect(worker.backend.effects).toEqual(["k"]);
   });
 });
 
 describe.concurrent("when a request ends", () => {
   test.each(["fetch", "stream"])("the response of %s is stored after its client has left", async (route) => {
-    const w = await start();
-    const leave = new AbortController();
-    w.site.during = () => {
-      leave.abort();
+    const worker = await start();
+    const controller = new AbortController();
+    worker.backend.during = () => {
+      controller.abort();
       return sleep(300);
     };
-    await expect(w.post(route, "k", { signal: leave.signal })).rejects.toThrow();
-    await waitUntil(async () => w.recorded(await eventId("ann", "POST", `/${route}`, "k")), pollMs);
-    // The isolate answers 409 until it has the reply to its completion. The limit is far below the lease.
+    await expect(worker.post(route, "k", { signal: controller.signal })).rejects.toThrow();
+    await waitUntil(async () => worker.recorded(await eventId("ann", "POST", `/${route}`, "k")), pollMs);
+    // The isolate responds 409 until its completion is confirmed. The timeout is far below the lease.
     await vi.waitFor(async () => {
-      expect((await w.post(route)).text).toBe("done");
+      expect((await worker.post(route)).text).toBe("done");
     }, 5000);
-    expect(w.site.effects).toEqual(["k"]);
+    expect(worker.backend.effects).toEqual(["k"]);
   });
 
   test.each([false, true])("a handler that is killed does not block retries (unprotected: %s)", async (unprotected) => {
-    const w = await start({ leaseMs: 3000 }, { onUnavailable: "FAIL_OPEN" });
-    await w.post("policy");
-    w.site.down = unprotected;
-    w.site.during = () => new Promise(() => undefined);
-    const killed = w.post("fetch", "k", { end: true }).catch(() => undefined);
-    await waitUntil(() => w.site.effects.length > 0 && w.site.endings.length > 0);
-    w.site.endings[0]!.end();
+    const worker = await start({ leaseMs: 3000 }, { onUnavailable: "FAIL_OPEN" });
+    await worker.post("policy");
+    worker.backend.down = unprotected;
+    worker.backend.during = () => new Promise(() => undefined);
+    const killed = worker.post("fetch", "k", { end: true }).catch(() => undefined);
+    await waitUntil(() => worker.backend.effects.length > 0 && worker.backend.endings.length > 0);
+    worker.backend.endings[0]!.end();
     await killed;
-    Object.assign(w.site, { down: false, during: () => undefined });
-    await waitUntil(async () => (await w.post("fetch")).status === 200, pollMs);
-    expect(w.site.effects).toEqual(["k", "k"]);
+    Object.assign(worker.backend, { down: false, during: () => undefined });
+    await waitUntil(async () => (await worker.post("fetch")).status === 200, pollMs);
+    expect(worker.backend.effects).toEqual(["k", "k"]);
   });
 
   test("the policy is still refreshed", async () => {
-    const w = await start();
-    const replies = await Promise.all(keys(10).map(() => w.post("policy")));
+    const worker = await start();
+    const replies = await Promise.all(keys(10).map(() => worker.post("policy")));
     expect(replies.map(({ text }) => text)).toEqual(Array(10).fill("FAIL_CLOSED"));
-    await real.subject().declare(w.consumer, { onUnavailable: "FAIL_OPEN" });
+    await real.subject().declare(worker.consumer, { onUnavailable: "FAIL_OPEN" });
     await waitUntil(async () => {
-      await w.post("skipMinute");
-      return (await w.post("policy")).text === "FAIL_OPEN";
+      await worker.post("skipMinute");
+      return (await worker.post("policy")).text === "FAIL_OPEN";
     }, pollMs);
   });
 });
 
 describe.concurrent("during an outage", () => {
   test("requests fail closed, and work again afterwards", async () => {
-    const w = await start();
-    w.site.down = true;
+    const worker = await start();
+    worker.backend.down = true;
     for (let round = 0; round < 3; round++) {
       await sleep(round * 400); // long enough to open the circuit breaker
-      const replies = await Promise.all(keys(20).map((key) => w.post("fetch", key)));
+      const replies = await Promise.all(keys(20).map((key) => worker.post("fetch", key)));
       expect(replies.map(({ status }) => status)).toEqual(Array(20).fill(503));
     }
-    w.site.down = false;
-    await Promise.all(keys(20).map((key) => waitUntil(async () => (await w.post("fetch", key)).status === 200, pollMs)));
-    expect(w.site.effects.sort()).toEqual(keys(20));
+    worker.backend.down = false;
+    await Promise.all(keys(20).map((key) => waitUntil(async () => (await worker.post("fetch", key)).status === 200, pollMs)));
+    expect(worker.backend.effects.sort()).toEqual(keys(20));
   });
 
   test.each([false, true])("a completion is resent after its response (request ended: %s)", async (end) => {
-    const w = await start({ leaseMs: 3000 });
-    w.site.during = () => (w.site.down = true);
-    const reply = await w.post("fetch", "k", { end });
+    const worker = await start({ leaseMs: 3000 });
+    worker.backend.during = () => (worker.backend.down = true);
+    const reply = await worker.post("fetch", "k", { end });
     expect(reply.status).toBe(503);
-    for (const ending of w.site.endings) ending.end();
+    for (const ending of worker.backend.endings) ending.end();
     await sleep(300);
-    w.site.down = false;
+    worker.backend.down = false;
     await waitUntil(async () => {
-      if (end) await w.post("policy"); // any later call resumes the work
-      return w.recorded(reply.eventId);
+      if (end) await worker.post("policy"); // any later call resumes the work
+      return worker.recorded(reply.eventId);
     }, pollMs);
-    expect(w.site.effects).toEqual(["k"]);
+    expect(worker.backend.effects).toEqual(["k"]);
   });
 
   test("a completion is resent if its request is killed while it retries", async () => {
-    const w = await start({ leaseMs: 60_000 });
-    w.site.during = () => (w.site.down = true);
-    const killed = w.post("do", "k", { end: true }).catch(() => undefined);
-    await waitUntil(() => w.site.failedCompletions > 0 && w.site.endings.length > 0);
-    w.site.endings[0]!.end();
+    const worker = await start({ leaseMs: 60_000 });
+    worker.backend.during = () => (worker.backend.down = true);
+    const killed = worker.post("do", "k", { end: true }).catch(() => undefined);
+    await waitUntil(() => worker.backend.failedCompletions > 0 && worker.backend.endings.length > 0);
+    worker.backend.endings[0]!.end();
     await killed;
-    w.site.down = false;
-    await waitUntil(() => w.post("policy").then(() => w.recorded("k")), pollMs);
-    expect(w.site.effects).toEqual(["k"]);
+    worker.backend.down = false;
+    await waitUntil(() => worker.post("policy").then(() => worker.recorded("k")), pollMs);
+    expect(worker.backend.effects).toEqual(["k"]);
   });
 
   test.each([false, true])("unprotected runs are reconciled (requests ended: %s)", async (end) => {
-    const w = await start({}, { onUnavailable: "FAIL_OPEN" });
-    await w.post("policy");
-    w.site.down = true;
-    const replies = await Promise.all(keys(20).map((key) => w.post("do", key, { end })));
+    const worker = await start({}, { onUnavailable: "FAIL_OPEN" });
+    await worker.post("policy");
+    worker.backend.down = true;
+    const replies = await Promise.all(keys(20).map((key) => worker.post("do", key, { end })));
     expect(replies.map(({ text }) => text)).toEqual(Array(20).fill("UNPROTECTED"));
-    await waitUntil(() => !end || w.site.endings.length === 20);
-    for (const ending of w.site.endings) ending.end();
+    await waitUntil(() => !end || worker.backend.endings.length === 20);
+    for (const ending of worker.backend.endings) ending.end();
     await sleep(300);
-    w.site.down = false;
+    worker.backend.down = false;
     await waitUntil(async () => {
-      if (end) await w.post("policy");
-      for (const key of keys(20)) if (!(await w.recorded(key))) return false;
+      if (end) await worker.post("policy");
+      for (const key of keys(20)) if (!(await worker.recorded(key))) return false;
       return true;
     }, pollMs);
-    expect(w.site.effects.sort()).toEqual(keys(20));
+    expect(worker.backend.effects.sort()).toEqual(keys(20));
   });
 });

@@ -1,4 +1,4 @@
-/** Runs workerd/app.js in workerd, with a site that counts its effects and can cut it off from Warifu. */
+/** Runs workerd/app.js in workerd, with a backend that counts its effects and can cut it off from Warifu. */
 
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
@@ -40,7 +40,7 @@ export interface Settings {
   readonly waitMs?: number;
 }
 
-export class Site {
+export class Backend {
   readonly effects: string[] = [];
   /** Makes every call to Warifu fail. */
   down = false;
@@ -69,9 +69,9 @@ export class Site {
 export async function startWorker({ folder }: Fixture, options: Settings) {
   const { compatibilityDate = "2026-06-01", callsInFlightMax = Infinity, ...settings } = options;
   const agent = new Agent({ keepAlive: true, maxSockets: callsInFlightMax });
-  const site = new Site(settings.url, agent);
-  const server = await startHttp(site.serve);
-  const binding = JSON.stringify(JSON.stringify({ ...settings, url: server.url, site: server.url }));
+  const backend = new Backend(settings.url, agent);
+  const server = await startHttp(backend.serve);
+  const binding = JSON.stringify(JSON.stringify({ ...settings, url: server.url, backend: server.url }));
   const config = join(folder, `${randomUUID()}.capnp`);
   await writeFile(config, `using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
@@ -101,5 +101,5 @@ export async function startWorker({ folder }: Fixture, options: Settings) {
     await server.close();
     agent.destroy();
   };
-  return { site, post, stop };
+  return { backend, post, stop };
 }

@@ -1,16 +1,13 @@
-/**
- * The contract, on the server in memory and on the real one: what a test is told in memory is
- * what a program is told in production.
- */
+/** Runs each contract test on the memory server and on the real one, so that users can rely on the test double. */
 
 import { describe, it } from "vitest";
-import { theClaims, theOperators, theOwners } from "./calls.js";
-import { theRecoveries } from "./recovery.js";
-import { theRuns } from "./runs.js";
-import type { OnBoth } from "./scene.js";
-import { policies } from "./scene.js";
+import { claimTests, operatorTests, ownerTests } from "./calls.js";
+import { recoveryTests } from "./recovery.js";
+import { reconcileTests } from "./reconcile.js";
+import type { OnBoth } from "./fixtures.js";
+import { policies } from "./fixtures.js";
 import { memorySubject, type Subject } from "./subject.js";
-import { theTable } from "./table.js";
+import { stateTableTests } from "./table.js";
 
 export function contractTests(real: () => Subject): void {
   const onBoth: OnBoth = (name, test) => {
@@ -21,10 +18,10 @@ export function contractTests(real: () => Subject): void {
     });
     it.concurrent(`${name} (real)`, () => test(real()));
   };
-  describe("the table", () => { theTable(onBoth); });
-  describe("claims", () => { theClaims(onBoth); });
-  describe("owners", () => { theOwners(onBoth); });
-  describe("operators", () => { theOperators(onBoth); });
-  describe("recoveries", () => { theRecoveries(onBoth); });
-  describe("runs", () => { theRuns(onBoth); });
+  describe("state table", () => { stateTableTests(onBoth); });
+  describe("claims", () => { claimTests(onBoth); });
+  describe("owners", () => { ownerTests(onBoth); });
+  describe("operators", () => { operatorTests(onBoth); });
+  describe("recoveries", () => { recoveryTests(onBoth); });
+  describe("reconciliation", () => { reconcileTests(onBoth); });
 }

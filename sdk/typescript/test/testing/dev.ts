@@ -21,7 +21,7 @@ const second = "0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a02";
 
 export function devTests(): void {
   describe.concurrent("startDev", () => {
-    it("serves at one address over kill and restart, and is gone after stop", async () => {
+    it("keeps its address and data across kill and restart, and deletes them on stop", async () => {
       const server = await startDev();
       const { url, apiKey } = server;
       const client = rawClient(url, apiKey);
@@ -34,7 +34,7 @@ export function devTests(): void {
       const again = await client.claim({ ...event, attemptId: first });
       expect(again.grant?.fence).toBe(granted.grant?.fence);
       expect((await client.claim({ ...event, attemptId: second })).decision).toBe(Decision.IN_PROGRESS);
-      await server.restart(); // while it runs: it is stopped before
+      await server.restart(); // a running server is stopped first
       expect((await client.claim({ ...event, attemptId: second })).decision).toBe(Decision.IN_PROGRESS);
       await server.stop();
       await server.stop();
@@ -42,71 +42,71 @@ export function devTests(): void {
       await expect(server.restart()).rejects.toThrow("its store was deleted");
     });
 
-    it("says what to do when there is no program", async () => {
+    it("explains how to install the binary when it is missing", async () => {
       await expect(startDev({ binary: "/nowhere/warifu" })).rejects.toThrow(
         'cannot start "/nowhere/warifu" (ENOENT); install warifu, or set its path with the `binary` option ' +
           "or WARIFU_BINARY",
       );
     });
 
-    it("says what the server said when it does not start", async () => {
+    it("includes the server's output when it fails to start", async () => {
       await expect(startDev({ args: ["--log-level", "loud"] })).rejects.toThrow(/exited with code \d+:\n.*loud/s);
       await expect(startDev({ env: { WARIFU_LOG_LEVEL: "loud" } })).rejects.toThrow(/exited with code \d+:\n.*loud/s);
     });
 
-    it("gives up on what is not ready in time", async ({ onTestFinished }) => {
-      const folder = await mkdtemp(join(tmpdir(), "warifu-silent-"));
-      onTestFinished(() => rm(folder, { recursive: true }));
-      const binary = join(folder, "silent");
+    it("times out when the server does not become ready", async ({ onTestFinished }) => {
+      const directory = await mkdtemp(join(tmpdir(), "warifu-silent-"));
+      onTestFinished(() => rm(directory, { recursive: true }));
+      const binary = join(directory, "silent");
       // Synchronous, or a process that another test spawns could inherit the open file (ETXTBSY).
       writeFileSync(binary, "#!/bin/sh\nexec sleep 600\n", { mode: 0o700 });
       await expect(startDev({ binary, startTimeoutMs: 1 })).rejects.toThrow("not ready after 1 ms");
     });
 
-    it("ends with its process, also when that is killed", async ({ onTestFinished }) => {
-      const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
-      onTestFinished(() => rm(folder, { recursive: true, force: true }));
-      const { owning, url } = await startOwner(folder);
+    it("stops the server and deletes its store when the parent process is killed", async ({ onTestFinished }) => {
+      const directory = await mkdtemp(join(tmpdir(), "warifu-owner-"));
+      onTestFinished(() => rm(directory, { recursive: true, force: true }));
+      const { parent, url } = await startParent(directory);
       const { hostname, port } = new URL(url);
       const connection = connect(Number(port), hostname);
       await once(connection, "connect");
       const closed = socketClosed(connection);
-      owning.kill("SIGKILL");
-      await closed; // by the server's end
+      parent.kill("SIGKILL");
+      await closed; // the server has exited
       await expect(fetch(`${url}/livez`)).rejects.toThrow();
-      await waitUntil(() => !hasStore(folder));
+      await waitUntil(() => !hasStore(directory));
     });
 
     it("deletes the store of a killed process whose server died first", async ({ onTestFinished }) => {
-      const folder = await mkdtemp(join(tmpdir(), "warifu-owner-"));
-      onTestFinished(() => rm(folder, { recursive: true, force: true }));
-      const binary = join(folder, "dead");
+      const directory = await mkdtemp(join(tmpdir(), "warifu-owner-"));
+      onTestFinished(() => rm(directory, { recursive: true, force: true }));
+      const binary = join(directory, "dead");
       writeFileSync(binary, deadServer, { mode: 0o700 });
-      const { owning } = await startOwner(folder, { WARIFU_BINARY: binary });
-      const hadStore = hasStore(folder);
-      owning.kill("SIGKILL");
+      const { parent } = await startParent(directory, { WARIFU_BINARY: binary });
+      const hadStore = hasStore(directory);
+      parent.kill("SIGKILL");
       expect(hadStore).toBe(true);
-      await waitUntil(() => !hasStore(folder));
+      await waitUntil(() => !hasStore(directory));
     });
   });
 }
 
-/** Starts a process that calls `startDev` with its store in `folder`, and then idles. */
-async function startOwner(folder: string, env: Record<string, string> = {}) {
+/** Starts a process that calls `startDev` with its store in `directory`, and then idles. */
+async function startParent(directory: string, env: Record<string, string> = {}) {
   mustBeBuilt();
-  await writeFile(join(folder, "owner.mjs"), owner);
-  const owning = spawn(process.execPath, [join(folder, "owner.mjs")], {
+  await writeFile(join(directory, "owner.mjs"), parentScript);
+  const parent = spawn(process.execPath, [join(directory, "owner.mjs")], {
     stdio: ["ignore", "pipe", "inherit"],
-    env: { ...process.env, ...env, TMPDIR: folder },
+    env: { ...process.env, ...env, TMPDIR: directory },
   });
-  return { owning, url: String((await once(createInterface(owning.stdout), "line"))[0]) };
+  return { parent, url: String((await once(createInterface(parent.stdout), "line"))[0]) };
 }
 
-function hasStore(folder: string): boolean {
-  return readdirSync(folder).some((name) => name.startsWith("warifu-dev-"));
+function hasStore(directory: string): boolean {
+  return readdirSync(directory).some((name) => name.startsWith("warifu-dev-"));
 }
 
-/** Exits at once. Its subshell then prints the banner and holds the pipes, so the owner does not see the exit. */
+/** Exits at once. Its subshell then prints the banner and holds the pipes, so the parent does not see the exit. */
 const deadServer = `#!/bin/sh
 (
   while kill -0 $$; do sleep 0.05; done
@@ -115,7 +115,7 @@ const deadServer = `#!/bin/sh
 ) &
 `;
 
-const owner = `
+const parentScript = `
 import { startDev } from "${new URL("../../dist/testing/dev.mjs", import.meta.url).href}";
 const server = await startDev();
 console.log(server.url);

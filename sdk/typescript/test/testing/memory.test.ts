@@ -1,4 +1,4 @@
-/** What can go wrong between a program and the server in memory. */
+/** Tests the memory server, the test double that the SDK ships: fault injection, long polls and operator actions. */
 
 import "./clock.js";
 import { createHash } from "node:crypto";
@@ -9,11 +9,11 @@ import { sha256Hex } from "../../src/encoding/sha256.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { waitUntil } from "../time.js";
 import { rawClientOver } from "./raw.js";
-import { done, id, own, other, seconds } from "./scene.js";
+import { doneCompletion, attemptUuid, ownAttemptId, otherAttemptId, seconds } from "./fixtures.js";
 
 const event = { consumer: "c", eventId: "e" };
 
-function scene() {
+function setup() {
   const server = createMemoryServer();
   return { server, rpc: rawClientOver(server.transport, server.apiKey) };
 }
@@ -24,38 +24,40 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
 
 afterEach(() => { vi.useRealTimers(); });
 
-describe("faults", () => {
-  it("lose replies of what was applied", async () => {
-    const { server, rpc } = scene();
+describe("fault injection", () => {
+  it("loseReplies applies the request and drops its response", async () => {
+    const { server, rpc } = setup();
     const fault = server.loseReplies(1, "complete");
-    const { grant } = await rpc.claim({ ...event, attemptId: own });
-    const complete = { ...event, attemptId: own, fence: grant?.fence ?? 0n, completion: done };
+    const { grant } = await rpc.claim({ ...event, attemptId: ownAttemptId });
+    const complete = { ...event, attemptId: ownAttemptId, fence: grant?.fence ?? 0n, completion: doneCompletion };
     expect(await codeOf(rpc.complete(complete))).toBe("Unavailable");
     expect([server.lookup("c", "e").state, fault.hits]).toEqual(["COMPLETED", 1]);
     expect((await rpc.complete(complete)).status).toBe(Status.OK);
     expect([fault.hits, server.requests("complete"), server.requests("claim"), server.requests()]).toEqual([1, 2, 1, 3]);
   });
 
-  it("keep requests from a server that nobody reaches, as long as they last", async () => {
-    const { server, rpc } = scene();
+  it("unavailable refuses the next n requests, or all of them if n is 0", async () => {
+    const { server, rpc } = setup();
     server.unavailable(2);
-    const error = await rpc.claim({ ...event, attemptId: own }).catch((e: unknown) => ConnectError.from(e));
+    const error = await rpc.claim({ ...event, attemptId: ownAttemptId }).catch((e: unknown) => ConnectError.from(e));
     expect(error instanceof ConnectError ? [error.code, error.cause] : error).toEqual([
       Code.Unavailable, expect.objectContaining({ code: "ECONNREFUSED" }),
     ]);
     expect(server.lookup("c", "e").state).toBe("ABSENT");
-    await rpc.getPolicy({ consumer: "c" }); // which clients ask for on their own: not among a bounded number
-    expect(await codeOf(rpc.claim({ ...event, attemptId: own }))).toBe("Unavailable");
-    expect(await codeOf(rpc.claim({ ...event, attemptId: own }))).toBe("ok");
+    await rpc.getPolicy({ consumer: "c" }); // clients fetch policies in the background, so this does not count toward n
+    expect(await codeOf(rpc.claim({ ...event, attemptId: ownAttemptId }))).toBe("Unavailable");
+    expect(await codeOf(rpc.claim({ ...event, attemptId: ownAttemptId }))).toBe("ok");
     const down = server.unavailable(0);
-    for (const call of [rpc.claim({ ...event, attemptId: own }), rpc.getPolicy({ consumer: "c" })]) expect(await codeOf(call)).toBe("Unavailable");
+    for (const call of [
+      rpc.claim({ ...event, attemptId: ownAttemptId }), rpc.getPolicy({ consumer: "c" }),
+    ]) expect(await codeOf(call)).toBe("Unavailable");
     expect(await codeOf(rpc.lookup(event))).toBe("Unavailable");
     down.end();
     expect([await codeOf(rpc.lookup(event)), down.hits]).toEqual(["ok", 3]);
   });
 
-  it("of one link spare the others, and those of the server spare none", async () => {
-    const { server, rpc } = scene();
+  it("a link's fault affects only that link, and a server's fault affects every link", async () => {
+    const { server, rpc } = setup();
     const link = server.newLink();
     const cut = rawClientOver(link.transport, link.apiKey);
     link.unavailable(0);
@@ -67,58 +69,60 @@ describe("faults", () => {
     expect([await codeOf(cut.lookup(event)), link.requests(), server.requests()]).toEqual(["ok", 3, 4]);
   });
 
-  it("hold replies back by the client's time, or until it gives up", async () => {
-    const { server, rpc } = scene();
+  it("slow delays responses on the client's timers, until the caller times out or aborts", async () => {
+    const { server, rpc } = setup();
     vi.useFakeTimers();
     server.slow(2, 60_000, "claim");
-    let answered = 0;
-    const claim = rpc.claim({ ...event, attemptId: own }).then(() => answered++);
-    const late = codeOf(rpc.claim({ ...event, attemptId: own }, { timeoutMs: 1000 }));
+    let responses = 0;
+    const claim = rpc.claim({ ...event, attemptId: ownAttemptId }).then(() => responses++);
+    const late = codeOf(rpc.claim({ ...event, attemptId: ownAttemptId }, { timeoutMs: 1000 }));
     await vi.advanceTimersByTimeAsync(59_999);
-    expect([answered, await late, server.lookup("c", "e").state]).toEqual([0, "DeadlineExceeded", "IN_PROGRESS"]);
+    expect([responses, await late, server.lookup("c", "e").state]).toEqual([0, "DeadlineExceeded", "IN_PROGRESS"]);
     await vi.advanceTimersByTimeAsync(1);
-    expect(answered).toBe(1);
+    expect(responses).toBe(1);
     await claim;
-    const month = 30 * 86_400_000; // longer than a timer can be
+    const month = 30 * 86_400_000; // longer than setTimeout's maximum delay
     const slow = server.slow(1, month);
-    const held = rpc.claim({ ...event, attemptId: own }).then(() => answered++);
+    const held = rpc.claim({ ...event, attemptId: ownAttemptId }).then(() => responses++);
     await vi.advanceTimersByTimeAsync(month - 1);
-    expect([answered, slow.hits]).toEqual([1, 1]);
+    expect([responses, slow.hits]).toEqual([1, 1]);
     await vi.advanceTimersByTimeAsync(1);
     await held;
-    expect(answered).toBe(2);
+    expect(responses).toBe(2);
     server.slow(1, 60_000);
     const controller = new AbortController();
-    const gone = codeOf(rpc.claim({ ...event, attemptId: own }, { signal: controller.signal }));
+    const aborted = codeOf(rpc.claim({ ...event, attemptId: ownAttemptId }, { signal: controller.signal }));
     controller.abort();
-    expect(await gone).toBe("Canceled");
+    expect(await aborted).toBe("Canceled");
   });
 
-  it("answer at once, without another turn of the event loop, so that fake timers are in control", async () => {
-    const { rpc } = scene();
+  it("without a fault, a call resolves without waiting for real I/O or timers", async () => {
+    const { rpc } = setup();
     vi.useFakeTimers();
     let decision = Decision.UNSPECIFIED;
-    void rpc.claim({ ...event, attemptId: own, record: done }).then((r) => { decision = r.decision; });
+    void rpc.claim({ ...event, attemptId: ownAttemptId, record: doneCompletion }).then((r) => { decision = r.decision; });
     await vi.advanceTimersByTimeAsync(0);
     expect(decision).toBe(Decision.GRANTED);
   });
 });
 
-describe("an outage of the store", () => {
-  it("is answered as each consumer's policy says, and changes nothing", async () => {
-    const { server, rpc } = scene();
+describe("a store outage", () => {
+  it("fails open or closed by each consumer's policy, and writes nothing", async () => {
+    const { server, rpc } = setup();
     server.consumer("open", { onUnavailable: "FAIL_OPEN" });
-    const { grant } = await rpc.claim({ ...event, attemptId: own });
+    const { grant } = await rpc.claim({ ...event, attemptId: ownAttemptId });
     const outage = server.storeOutage();
-    const open = { consumer: "open", eventId: "e", attemptId: own };
+    const open = { consumer: "open", eventId: "e", attemptId: ownAttemptId };
     expect((await rpc.claim(open)).decision).toBe(Decision.UNPROTECTED);
     const closed = { ...open, onUnavailable: OnUnavailable.FAIL_CLOSED };
-    const { results } = await rpc.batchClaim({ items: [open, { ...event, attemptId: other }, closed] });
+    const { results } = await rpc.batchClaim({ items: [open, { ...event, attemptId: otherAttemptId }, closed] });
     expect(results.map(({ result: r }) => (r.case === "claim" ? r.value.decision : r.value?.info?.retryAfter?.nanos))).toEqual([
       Decision.UNPROTECTED, 500_000_000, 500_000_000,
     ]);
-    const complete = { ...event, attemptId: own, fence: grant?.fence ?? 0n, completion: done };
-    const calls = [rpc.claim({ ...event, attemptId: other }), rpc.complete(complete), rpc.release(complete), rpc.lookup(event)];
+    const complete = { ...event, attemptId: ownAttemptId, fence: grant?.fence ?? 0n, completion: doneCompletion };
+    const calls = [
+      rpc.claim({ ...event, attemptId: otherAttemptId }), rpc.complete(complete), rpc.release(complete), rpc.lookup(event),
+    ];
     for (const call of calls) expect(await codeOf(call)).toBe("Unavailable");
     expect(await codeOf(rpc.getPolicy({ consumer: "c" }))).toBe("ok");
     outage.end();
@@ -132,26 +136,26 @@ describe("an outage of the store", () => {
 });
 
 describe("restart and crash", () => {
-  it("keep what was acknowledged, and answer who waits, or not", async () => {
-    const { server, rpc } = scene();
-    const { grant } = await rpc.claim({ ...event, attemptId: own });
-    const waiting = rpc.claim({ ...event, attemptId: other, wait: seconds(20) });
+  it("keep grants; a waiting claim gets IN_PROGRESS on restart and an error on crash", async () => {
+    const { server, rpc } = setup();
+    const { grant } = await rpc.claim({ ...event, attemptId: ownAttemptId });
+    const waiting = rpc.claim({ ...event, attemptId: otherAttemptId, wait: seconds(20) });
     await waitUntil(() => server.waiting === 1);
     server.restart();
     expect((await waiting).decision).toBe(Decision.IN_PROGRESS);
-    const lost = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(20) }));
+    const lost = codeOf(rpc.claim({ ...event, attemptId: otherAttemptId, wait: seconds(20) }));
     await waitUntil(() => server.waiting === 1);
     server.crash();
     expect(await lost).toBe("Unavailable");
-    expect((await rpc.claim({ ...event, attemptId: own })).grant?.fence).toBe(grant?.fence);
+    expect((await rpc.claim({ ...event, attemptId: ownAttemptId })).grant?.fence).toBe(grant?.fence);
   });
 });
 
-describe("who waits", () => {
-  it("is granted at the end of the lease, when the clock comes there", async () => {
-    const { server, rpc } = scene();
-    await rpc.claim({ ...event, attemptId: own });
-    const waiting = rpc.claim({ ...event, attemptId: other, wait: seconds(20) });
+describe("a waiting claim", () => {
+  it("is granted when the clock reaches the holder's lease expiry", async () => {
+    const { server, rpc } = setup();
+    await rpc.claim({ ...event, attemptId: ownAttemptId });
+    const waiting = rpc.claim({ ...event, attemptId: otherAttemptId, wait: seconds(20) });
     await waitUntil(() => server.waiting === 1);
     server.clock.advance(29_999);
     server.clock.advance(1);
@@ -159,14 +163,14 @@ describe("who waits", () => {
     expect([grant?.attempt, grant?.waited?.seconds, grant?.leaseRemaining?.seconds]).toEqual([2, 30n, 30n]);
   });
 
-  it("is answered when its time is over, by fake timers too, and by a clock that runs", async () => {
+  it("returns at its wait limit or at lease expiry, under fake timers and a running clock", async () => {
     vi.useFakeTimers();
-    const { server, rpc } = scene();
+    const { server, rpc } = setup();
     server.clock.run();
-    await rpc.claim({ ...event, attemptId: own, lease: seconds(5) });
+    await rpc.claim({ ...event, attemptId: ownAttemptId, lease: seconds(5) });
     const decisions: Decision[] = [];
     for (const [n, wait] of [[2, 3], [3, 20]] as const) {
-      void rpc.claim({ ...event, attemptId: id(n), wait: seconds(wait) }).then((r) => decisions.push(r.decision));
+      void rpc.claim({ ...event, attemptId: attemptUuid(n), wait: seconds(wait) }).then((r) => decisions.push(r.decision));
     }
     await vi.advanceTimersByTimeAsync(2999);
     expect(decisions).toEqual([]);
@@ -176,25 +180,25 @@ describe("who waits", () => {
     expect(decisions).toEqual([Decision.IN_PROGRESS, Decision.GRANTED]);
   });
 
-  it("is granted nothing once it is gone", async () => {
-    const { server, rpc } = scene();
-    await rpc.claim({ ...event, attemptId: own });
+  it("is not granted after its caller aborts", async () => {
+    const { server, rpc } = setup();
+    await rpc.claim({ ...event, attemptId: ownAttemptId });
     const controller = new AbortController();
-    const gone = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(20) }, { signal: controller.signal }));
+    const aborted = codeOf(rpc.claim({ ...event, attemptId: otherAttemptId, wait: seconds(20) }, { signal: controller.signal }));
     await waitUntil(() => server.waiting === 1);
     controller.abort();
-    expect([await gone, server.waiting]).toEqual(["Canceled", 0]);
+    expect([await aborted, server.waiting]).toEqual(["Canceled", 0]);
     server.resolveRetry("c", "e");
-    await rpc.lookup(event); // a call later, whoever was still there would have been granted
+    await rpc.lookup(event); // a remaining waiter would have been granted by the end of this call
     expect(server.lookup("c", "e").state).toBe("RELEASED");
   });
 });
 
-describe("operators", () => {
-  it("meet what the lease monitor has written", async () => {
-    const { server, rpc } = scene();
+describe("operator actions", () => {
+  it("resolve an event only once it is in doubt, and can then forget it", async () => {
+    const { server, rpc } = setup();
     server.consumer("c", { attemptsMax: 1 });
-    await rpc.claim({ ...event, attemptId: own });
+    await rpc.claim({ ...event, attemptId: ownAttemptId });
     expect(() => { server.resolveDone("c", "e"); }).toThrow("cannot resolve e of c: not allowed in state IN_PROGRESS");
     server.clock.advance(30_000);
     expect([server.lookup("c", "e").state, server.lookup("c", "e").attempt]).toEqual(["IN_DOUBT", 1]);
@@ -207,21 +211,21 @@ describe("operators", () => {
     expect(server.requests("lookup")).toBe(0);
   });
 
-  it("are not needed for a wrong key, which is refused", async () => {
-    const { server } = scene();
+  it("a wrong API key is rejected as Unauthenticated", async () => {
+    const { server } = setup();
     expect(await codeOf(rawClientOver(server.transport, "wf_test_wrong").lookup(event))).toBe("Unauthenticated");
   });
 });
 
-it("hashes as SHA-256 does", () => {
+it("sha256Hex matches Node's SHA-256 around block boundaries", () => {
   for (const length of [0, 1, 3, 55, 56, 63, 64, 65, 119, 120, 1000]) {
     const data = Uint8Array.from({ length }, (_, i) => (i * 31 + length) & 0xff);
     expect(sha256Hex(data)).toBe(createHash("sha256").update(data).digest("hex"));
   }
 });
 
-it("serves the client itself", async () => {
-  const { server } = scene();
+it("server.client() returns a working SDK client", async () => {
+  const { server } = setup();
   await using client = server.client();
   const run = () => client.do({ consumer: "c", id: "e" }, () => ({ body: "shipped" }));
   const first = await run();
@@ -230,23 +234,23 @@ it("serves the client itself", async () => {
 });
 
 it("finishes granted work after its policy is tightened", async () => {
-  const { server, rpc } = scene();
-  const request = { ...event, attemptId: own, lease: seconds(30) };
+  const { server, rpc } = setup();
+  const request = { ...event, attemptId: ownAttemptId, lease: seconds(30) };
   const fence = (await rpc.claim(request)).grant?.fence ?? 0n;
   server.consumer("c", { leaseMaxMs: 10_000, resultBytesMax: 1 });
   expect((await rpc.claim(request)).grant?.fence).toBe(fence);
-  expect(await codeOf(rpc.claim({ ...request, attemptId: other }))).toBe("InvalidArgument");
+  expect(await codeOf(rpc.claim({ ...request, attemptId: otherAttemptId }))).toBe("InvalidArgument");
   server.clock.advance(25_000);
   const { results } = await rpc.extend({ items: [{ ...request, fence }] });
   expect(results[0]?.result.value).toMatchObject({ leaseRemaining: { seconds: 10n } });
-  expect((await rpc.complete({ ...event, attemptId: own, fence, completion: done })).status).toBe(Status.OK);
+  expect((await rpc.complete({ ...event, attemptId: ownAttemptId, fence, completion: doneCompletion })).status).toBe(Status.OK);
 });
 
 it("does not fail open for a long poll that saw a lease", async () => {
-  const { server, rpc } = scene();
+  const { server, rpc } = setup();
   server.consumer("c", { onUnavailable: "FAIL_OPEN" });
-  await rpc.claim({ ...event, attemptId: own });
-  const poll = codeOf(rpc.claim({ ...event, attemptId: other, wait: seconds(30) }));
+  await rpc.claim({ ...event, attemptId: ownAttemptId });
+  const poll = codeOf(rpc.claim({ ...event, attemptId: otherAttemptId, wait: seconds(30) }));
   await waitUntil(() => server.waiting === 1);
   server.storeOutage();
   server.clock.advance(30_000);

@@ -1,4 +1,4 @@
-/** Calls as they are on the wire, without a client's machinery. */
+/** Plain RPC clients, without the SDK's batching, retries or caching. */
 
 import { type Client, createClient, type Interceptor, type Transport } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
@@ -11,7 +11,7 @@ export function rawClient(url: string, apiKey: string): RawClient {
   return createClient(ClaimService, createConnectTransport(options));
 }
 
-/** The same over a transport that takes no interceptors. */
+/** Like `rawClient`, for a transport that does not support interceptors. */
 export function rawClientOver(transport: Transport, apiKey: string): RawClient {
   return createClient(ClaimService, {
     ...transport,

@@ -1,11 +1,11 @@
-/** What needs real servers. One file: each is a process that loads the client, and starts a server, anew. */
+/** Runs the tests that compare the memory server with a real one. They share one entry file so that they share a server. */
 
 import { afterAll, beforeAll } from "vitest";
 import type { DevServer } from "../../src/testing/dev.js";
 import { contractTests } from "./contract.js";
 import { devTests } from "./dev.js";
-import { sameTests } from "./same.js";
-import { policies } from "./scene.js";
+import { differentialTests } from "./differential.js";
+import { policies } from "./fixtures.js";
 import { realServer, type Subject } from "./subject.js";
 
 let server: DevServer | undefined;
@@ -19,10 +19,10 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 const real = (): Subject => {
-  if (subject === undefined) throw new Error("the real server is not there");
+  if (subject === undefined) throw new Error("the real server did not start");
   return subject();
 };
 
 contractTests(real);
-sameTests(real);
+differentialTests(real);
 devTests();

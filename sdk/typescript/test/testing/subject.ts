@@ -1,4 +1,4 @@
-/** The two servers that have to answer alike, behind one interface. */
+/** One interface for the memory server and the real server, which must respond identically. */
 
 import { sleep } from "../../src/runtime/clock.js";
 import { State } from "../../src/gen/warifu/v1/claim_pb.js";
@@ -8,11 +8,11 @@ import { type RawClient, rawClient, rawClientOver } from "./raw.js";
 
 export interface Subject {
   readonly rpc: RawClient;
-  /** What shares the server shares its events: names are made unique with it. */
+  /** A prefix for event IDs, which keeps apart the tests that share a server. */
   readonly prefix: string;
   declare(consumer: string, policy: ConsumerPolicy): Promise<void>;
-  /** Lets a lease of one second lapse. */
-  pass(): Promise<void>;
+  /** Lets a one-second lease expire. */
+  expireShortLease(): Promise<void>;
   resolveDone(consumer: string, eventId: string, body: string): Promise<void>;
   resolveRetry(consumer: string, eventId: string): Promise<void>;
   forget(consumer: string, eventId: string): Promise<void>;
@@ -20,7 +20,7 @@ export interface Subject {
 
 let subjects = 0;
 
-/** A server in memory, one for each test: they move its clock. `running`: it goes on as the real one's does. */
+/** Creates a memory server for one test. Its clock is frozen unless `running` is set. */
 export function memorySubject(running = false): Subject {
   const server = createMemoryServer();
   if (running) server.clock.run();
@@ -29,14 +29,14 @@ export function memorySubject(running = false): Subject {
     rpc: rawClientOver(server.transport, server.apiKey),
     prefix: "",
     declare: (consumer, policy) => now.then(() => { server.consumer(consumer, policy); }),
-    pass: () => now.then(() => { server.clock.advance(1000); }), // half open: at exactly its end the lease is over
+    expireShortLease: () => now.then(() => { server.clock.advance(1000); }), // a lease has expired at exactly its deadline
     resolveDone: (consumer, eventId, body) => now.then(() => { server.resolveDone(consumer, eventId, { body }); }),
     resolveRetry: (consumer, eventId) => now.then(() => { server.resolveRetry(consumer, eventId); }),
     forget: (consumer, eventId) => now.then(() => { server.forget(consumer, eventId); }),
   };
 }
 
-/** A real server, one for all tests of a file. */
+/** Starts a real server that all tests of a file share. */
 export async function realServer(): Promise<{ readonly server: DevServer; readonly subject: () => Subject }> {
   const server = await startDev();
   const rpc = rawClient(server.url, server.apiKey);
@@ -45,37 +45,37 @@ export async function realServer(): Promise<{ readonly server: DevServer; readon
     const response = await fetch(`${server.url}/warifu.v1.${method}`, { method: "POST", headers, body: JSON.stringify(body) });
     if (!response.ok) throw new Error(`${method}: ${await response.text()}`);
   };
-  const rule = async (method: string, consumer: string, eventId: string, more: object): Promise<void> => {
+  const operatorAction = async (method: string, consumer: string, eventId: string, extra: object): Promise<void> => {
     const { record } = await rpc.lookup({ consumer, eventId });
     const expectedState = `STATE_${State[record?.state ?? State.UNSPECIFIED]}`;
     const expectedFence = String(record?.fence);
     try {
-      await admin(`ClaimAdminService/${method}`, { consumer, eventId, expectedFence, expectedState, reason: "a test", ...more });
+      await admin(`ClaimAdminService/${method}`, { consumer, eventId, expectedFence, expectedState, reason: "a test", ...extra });
     } catch (error) {
       // The lease monitor may write IN_DOUBT between the two calls.
       if ((await rpc.lookup({ consumer, eventId })).record?.state === record?.state) throw error;
-      await rule(method, consumer, eventId, more);
+      await operatorAction(method, consumer, eventId, extra);
     }
   };
   const subject = (): Subject => ({
     rpc,
     prefix: `s${String(++subjects)}-`,
     declare: (name, policy) =>
-      admin("TenantAdminService/PutConsumer", { name, policy: declared(policy), change: { reason: "a test" } }),
-    pass: async () => { await sleep(1050); },
+      admin("TenantAdminService/PutConsumer", { name, policy: policyJson(policy), change: { reason: "a test" } }),
+    expireShortLease: async () => { await sleep(1050); },
     resolveDone: (consumer, eventId, body) =>
-      rule("ResolveClaim", consumer, eventId, {
+      operatorAction("ResolveClaim", consumer, eventId, {
         resolution: "RESOLUTION_COMPLETE",
         completion: { outcome: "OUTCOME_SUCCEEDED", result: btoa(body) },
       }),
-    resolveRetry: (consumer, eventId) => rule("ResolveClaim", consumer, eventId, { resolution: "RESOLUTION_RETRY" }),
-    forget: (consumer, eventId) => rule("ForgetClaim", consumer, eventId, {}),
+    resolveRetry: (consumer, eventId) => operatorAction("ResolveClaim", consumer, eventId, { resolution: "RESOLUTION_RETRY" }),
+    forget: (consumer, eventId) => operatorAction("ForgetClaim", consumer, eventId, {}),
   });
   return { server, subject };
 }
 
-/** A policy as the API's JSON has it. */
-function declared(p: ConsumerPolicy): Record<string, unknown> {
+/** Converts a policy to the API's JSON form. */
+function policyJson(p: ConsumerPolicy): Record<string, unknown> {
   const seconds = (ms: number | undefined): string | undefined => (ms === undefined ? undefined : `${String(ms / 1000)}s`);
   return {
     onLeaseLoss: p.hold === true ? "ON_LEASE_LOSS_HOLD" : undefined,

@@ -1,114 +1,156 @@
-/** The table of the contract: what each call meets in each state. */
+/** The contract's state table: the result of each call in each state of a record. */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect } from "vitest";
 import type { ClaimResponse } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Decision, State, Status, Takeover } from "../../src/gen/warifu/v1/claim_pb.js";
-import type { Event, OnBoth, Reach, Reached, policies } from "./scene.js";
-import { brief, completed, done, forgotten, id, live, other, own, released, seconds } from "./scene.js";
+import type { Event, OnBoth, Arrange, ArrangedEvent, policies } from "./fixtures.js";
+import {
+  claimWithShortLease, claimAndComplete, doneCompletion, completeAndForget, attemptUuid, claimWithLongLease, otherAttemptId,
+  ownAttemptId, claimAndRelease, seconds,
+} from "./fixtures.js";
 import type { Subject } from "./subject.js";
 
 interface Row {
   readonly state: string;
   readonly consumer: keyof typeof policies;
-  readonly reach: Reach;
-  /** Time passes before the cells are asked, and then this happens. */
-  readonly then?: (s: Subject, event: Event) => Promise<unknown>;
+  readonly arrange: Arrange;
+  /** If set, short leases expire and this function runs before the calls are checked. */
+  readonly afterExpiry?: (s: Subject, event: Event) => Promise<unknown>;
+  /** The decision for a claim by another attempt. */
   readonly other: Decision;
   readonly takeover?: Takeover;
-  /** "ENDED" is the error ATTEMPT_ENDED. */
+  /** The decision for a repeated claim by the owner. "ENDED" stands for the error ATTEMPT_ENDED. */
   readonly own: Decision | "ENDED";
+  /** The statuses of the owner's extend, complete and release calls. */
   readonly extend: Status;
   readonly complete: Status;
   readonly release: Status;
-  readonly seen: State;
+  /** The state that a lookup reports. */
+  readonly lookupState: State;
 }
 
 const none = (): Promise<undefined> => Promise.resolve(undefined);
-/** Meets the attempt cap, and writes so. */
-const met = (s: Subject, event: Event): Promise<ClaimResponse> => s.rpc.claim({ ...event, attemptId: id(99) });
+/** Claims with a new attempt, which makes the server record that the attempt cap is reached. */
+const hitAttemptCap = (s: Subject, event: Event): Promise<ClaimResponse> => s.rpc.claim({ ...event, attemptId: attemptUuid(99) });
 const { GRANTED, DUPLICATE, IN_PROGRESS, IN_DOUBT } = Decision;
 const { OK, STALE } = Status;
 
 const rows: readonly Row[] = [
-  { state: "absent", consumer: "plain", reach: () => Promise.resolve(1n), other: GRANTED, own: GRANTED, extend: STALE, complete: STALE, release: STALE, seen: State.ABSENT },
-  { state: "forgotten", consumer: "plain", reach: forgotten, other: GRANTED, own: "ENDED", extend: STALE, complete: STALE, release: STALE, seen: State.FORGOTTEN },
-  { state: "live", consumer: "plain", reach: live, other: IN_PROGRESS, own: GRANTED, extend: OK, complete: OK, release: OK, seen: State.IN_PROGRESS },
-  { state: "live under HOLD", consumer: "hold", reach: live, other: IN_PROGRESS, own: GRANTED, extend: OK, complete: OK, release: OK, seen: State.IN_PROGRESS },
-  { state: "lapsed", consumer: "plain", reach: brief, then: none, other: GRANTED, takeover: Takeover.LEASE_LAPSED, own: GRANTED, extend: STALE, complete: OK, release: OK, seen: State.IN_PROGRESS },
-  { state: "lapsed under HOLD", consumer: "hold", reach: brief, then: none, other: IN_DOUBT, own: IN_DOUBT, extend: STALE, complete: OK, release: OK, seen: State.IN_DOUBT },
-  { state: "in doubt at the cap", consumer: "capped", reach: brief, then: met, other: IN_DOUBT, own: IN_DOUBT, extend: STALE, complete: OK, release: OK, seen: State.IN_DOUBT },
-  { state: "released", consumer: "plain", reach: released, other: GRANTED, takeover: Takeover.RELEASED, own: "ENDED", extend: STALE, complete: OK, release: OK, seen: State.RELEASED },
-  { state: "released at the cap", consumer: "capped", reach: released, other: GRANTED, takeover: Takeover.RELEASED, own: "ENDED", extend: STALE, complete: OK, release: OK, seen: State.RELEASED },
-  { state: "completed", consumer: "plain", reach: completed, other: DUPLICATE, own: DUPLICATE, extend: STALE, complete: OK, release: STALE, seen: State.COMPLETED },
+  {
+    state: "absent", consumer: "plain", arrange: () => Promise.resolve(1n), other: GRANTED, own: GRANTED, extend: STALE,
+    complete: STALE, release: STALE, lookupState: State.ABSENT,
+  },
+  {
+    state: "forgotten", consumer: "plain", arrange: completeAndForget, other: GRANTED, own: "ENDED", extend: STALE,
+    complete: STALE, release: STALE, lookupState: State.FORGOTTEN,
+  },
+  {
+    state: "live", consumer: "plain", arrange: claimWithLongLease, other: IN_PROGRESS, own: GRANTED, extend: OK, complete: OK,
+    release: OK, lookupState: State.IN_PROGRESS,
+  },
+  {
+    state: "live under HOLD", consumer: "hold", arrange: claimWithLongLease, other: IN_PROGRESS, own: GRANTED, extend: OK,
+    complete: OK, release: OK, lookupState: State.IN_PROGRESS,
+  },
+  {
+    state: "lease expired", consumer: "plain", arrange: claimWithShortLease, afterExpiry: none, other: GRANTED,
+    takeover: Takeover.LEASE_LAPSED, own: GRANTED, extend: STALE, complete: OK, release: OK, lookupState: State.IN_PROGRESS,
+  },
+  {
+    state: "lease expired under HOLD", consumer: "hold", arrange: claimWithShortLease, afterExpiry: none, other: IN_DOUBT,
+    own: IN_DOUBT, extend: STALE, complete: OK, release: OK, lookupState: State.IN_DOUBT,
+  },
+  {
+    state: "in doubt at the cap", consumer: "capped", arrange: claimWithShortLease, afterExpiry: hitAttemptCap, other: IN_DOUBT,
+    own: IN_DOUBT, extend: STALE, complete: OK, release: OK, lookupState: State.IN_DOUBT,
+  },
+  {
+    state: "released", consumer: "plain", arrange: claimAndRelease, other: GRANTED, takeover: Takeover.RELEASED, own: "ENDED",
+    extend: STALE, complete: OK, release: OK, lookupState: State.RELEASED,
+  },
+  {
+    state: "released at the cap", consumer: "capped", arrange: claimAndRelease, other: GRANTED, takeover: Takeover.RELEASED,
+    own: "ENDED", extend: STALE, complete: OK, release: OK, lookupState: State.RELEASED,
+  },
+  {
+    state: "completed", consumer: "plain", arrange: claimAndComplete, other: DUPLICATE, own: DUPLICATE, extend: STALE,
+    complete: OK, release: STALE, lookupState: State.COMPLETED,
+  },
 ];
 
-export function theTable(onBoth: OnBoth): void {
+export function stateTableTests(onBoth: OnBoth): void {
   for (const row of rows) {
     onBoth(row.state, async (s) => {
       const cells = ["other", "own", "extend", "complete", "release", "stranger"] as const;
       const event = (cell: string): Event => ({ consumer: row.consumer, eventId: `${s.prefix}${cell}` });
       const reached = Object.fromEntries(
-        await Promise.all(cells.map(async (cell) => [cell, { ...event(cell), fence: await row.reach(s, event(cell)) }] as const)),
+        await Promise.all(
+          cells.map(async (cell) => [cell, { ...event(cell), fence: await row.arrange(s, event(cell)) }] as const),
+        ),
       );
-      if (row.then !== undefined) await s.pass();
-      for (const cell of cells) await row.then?.(s, event(cell));
-      await cellsOf(s, row, (cell) => reached[cell] ?? { ...event(cell), fence: 0n });
+      if (row.afterExpiry !== undefined) await s.expireShortLease();
+      for (const cell of cells) await row.afterExpiry?.(s, event(cell));
+      await checkRow(s, row, (cell) => reached[cell] ?? { ...event(cell), fence: 0n });
     });
   }
 }
 
-async function cellsOf(s: Subject, row: Row, at: (cell: string) => Reached): Promise<void> {
-  const strange = at("stranger");
-  const record = await s.rpc.lookup(strange);
-  expect(record.record?.state).toBe(row.seen);
-  for (const [attemptId, fence] of [[other, strange.fence], [own, strange.fence + 1n]] as const) {
-    const stranger = { ...strange, attemptId, fence };
-    const stale = [await s.rpc.release(stranger), await s.rpc.complete({ ...stranger, completion: done })];
-    expect(stale.map((r) => [r.status, r.state])).toEqual([[STALE, row.seen], [STALE, row.seen]]);
+async function checkRow(s: Subject, row: Row, eventFor: (cell: string) => ArrangedEvent): Promise<void> {
+  const untouched = eventFor("stranger");
+  const record = await s.rpc.lookup(untouched);
+  expect(record.record?.state).toBe(row.lookupState);
+  for (const [attemptId, fence] of [[otherAttemptId, untouched.fence], [ownAttemptId, untouched.fence + 1n]] as const) {
+    const nonOwner = { ...untouched, attemptId, fence };
+    const stale = [await s.rpc.release(nonOwner), await s.rpc.complete({ ...nonOwner, completion: doneCompletion })];
+    expect(stale.map((r) => [r.status, r.state])).toEqual([[STALE, row.lookupState], [STALE, row.lookupState]]);
   }
-  expect(await s.rpc.lookup(strange)).toEqual(record); // who is not the owner changes nothing
+  expect(await s.rpc.lookup(untouched)).toEqual(record); // calls by a non-owner change nothing
 
-  const by = await s.rpc.claim({ ...at("other"), attemptId: other });
-  expect(by.decision).toBe(row.other);
-  expect(by.grant?.takeover ?? Takeover.UNSPECIFIED).toBe(row.takeover ?? Takeover.UNSPECIFIED);
-  if (by.grant !== undefined) expect(by.grant.fence).toBeGreaterThan(at("other").fence);
-  expect([by.accepted, by.protocolVersion, by.consumer, by.eventId]).toEqual([
-    row.other === DUPLICATE, 1, row.consumer, at("other").eventId,
+  const otherClaim = await s.rpc.claim({ ...eventFor("other"), attemptId: otherAttemptId });
+  expect(otherClaim.decision).toBe(row.other);
+  expect(otherClaim.grant?.takeover ?? Takeover.UNSPECIFIED).toBe(row.takeover ?? Takeover.UNSPECIFIED);
+  if (otherClaim.grant !== undefined) expect(otherClaim.grant.fence).toBeGreaterThan(eventFor("other").fence);
+  expect([otherClaim.accepted, otherClaim.protocolVersion, otherClaim.consumer, otherClaim.eventId]).toEqual([
+    row.other === DUPLICATE, 1, row.consumer, eventFor("other").eventId,
   ]);
-  expect((by.retryAfter?.seconds ?? 0n) > 0n).toBe(row.other === IN_PROGRESS || row.other === IN_DOUBT);
-  await ownCell(s, row, at("own"));
+  expect((otherClaim.retryAfter?.seconds ?? 0n) > 0n).toBe(row.other === IN_PROGRESS || row.other === IN_DOUBT);
+  await checkOwnClaim(s, row, eventFor("own"));
 
-  const extended = await s.rpc.extend({ items: [{ ...at("extend"), attemptId: own, lease: seconds(6000) }] });
-  const answer = extended.results[0]?.result;
-  if (answer?.case !== "extend") throw new Error("no answer to an extension");
-  expect([answer.value.status, answer.value.state]).toEqual([row.extend, row.seen]);
-  expect(Number(answer.value.leaseRemaining?.seconds ?? 0n) > 5000).toBe(row.extend === OK);
+  const extended = await s.rpc.extend({ items: [{ ...eventFor("extend"), attemptId: ownAttemptId, lease: seconds(6000) }] });
+  const extendResult = extended.results[0]?.result;
+  if (extendResult?.case !== "extend") throw new Error("the response has no extend result");
+  expect([extendResult.value.status, extendResult.value.state]).toEqual([row.extend, row.lookupState]);
+  expect(Number(extendResult.value.leaseRemaining?.seconds ?? 0n) > 5000).toBe(row.extend === OK);
 
-  const complete = await s.rpc.complete({ ...at("complete"), attemptId: own, completion: done });
+  const complete = await s.rpc.complete({ ...eventFor("complete"), attemptId: ownAttemptId, completion: doneCompletion });
   const ok = row.complete === OK;
-  expect([complete.status, complete.state, complete.accepted]).toEqual([row.complete, ok ? State.COMPLETED : row.seen, ok]);
+  expect([complete.status, complete.state, complete.accepted]).toEqual([
+    row.complete, ok ? State.COMPLETED : row.lookupState, ok,
+  ]);
   if (row.complete === OK) {
-    const replay = await s.rpc.claim({ ...at("complete"), attemptId: other });
+    const replay = await s.rpc.claim({ ...eventFor("complete"), attemptId: otherAttemptId });
     expect([replay.decision, replay.ownAttempt]).toEqual([DUPLICATE, false]);
-    expect(replay.result).toMatchObject(done);
+    expect(replay.result).toMatchObject(doneCompletion);
   }
-  const release = await s.rpc.release({ ...at("release"), attemptId: own });
-  expect([release.status, release.state]).toEqual([row.release, row.release === OK ? State.RELEASED : row.seen]);
+  const release = await s.rpc.release({ ...eventFor("release"), attemptId: ownAttemptId });
+  expect([release.status, release.state]).toEqual([row.release, row.release === OK ? State.RELEASED : row.lookupState]);
 }
 
-async function ownCell(s: Subject, row: Row, at: Reached): Promise<void> {
+async function checkOwnClaim(s: Subject, row: Row, at: ArrangedEvent): Promise<void> {
   if (row.own === "ENDED") {
-    const error = await s.rpc.claim({ ...at, attemptId: own }).then(() => undefined, (e: unknown) => ConnectError.from(e));
+    const error = await s.rpc.claim({ ...at, attemptId: ownAttemptId }).then(
+      () => undefined, (e: unknown) => ConnectError.from(e),
+    );
     expect([error?.code, error?.rawMessage]).toEqual([
       Code.FailedPrecondition, "this attempt was released or forgotten; claim with a new attempt ID",
     ]);
     return;
   }
-  const reply = await s.rpc.claim({ ...at, attemptId: own });
+  const reply = await s.rpc.claim({ ...at, attemptId: ownAttemptId });
   expect([reply.decision, reply.ownAttempt]).toEqual([row.own, row.own === DUPLICATE]);
   if (reply.grant !== undefined && row.state !== "absent") {
-    expect([reply.grant.fence, reply.grant.attempt, reply.grant.attemptId]).toEqual([at.fence, 1, own]);
-    expect(Number(reply.grant.leaseRemaining?.seconds)).toBeGreaterThan(20); // renewed, where it had lapsed
+    expect([reply.grant.fence, reply.grant.attempt, reply.grant.attemptId]).toEqual([at.fence, 1, ownAttemptId]);
+    expect(Number(reply.grant.leaseRemaining?.seconds)).toBeGreaterThan(20); // an expired lease is renewed
   }
 }

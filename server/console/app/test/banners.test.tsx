@@ -2,7 +2,7 @@ import { cleanup, screen } from "@testing-library/react";
 import { afterEach, expect, test } from "vitest";
 import { ActivityService, AlertKind } from "../src/gen/warifu/v1/activity_pb";
 import { InstallationBanners } from "../src/platform/InstallationBanners";
-import { draw, owner } from "./render";
+import { renderWithServer, ownerSession } from "./render";
 
 afterEach(cleanup);
 
@@ -15,8 +15,10 @@ test.each([
   ["Attention needed", AlertKind.UNSPECIFIED],
 ])("a platform admin sees the banner %s, with its message as text", async (name, kind) => {
   const alerts = [{ kind, message: "<b>Run</b> `warifu doctor`." }];
-  draw(<InstallationBanners />, (router) => router.rpc(ActivityService.method.getInstallationStatus, () => ({ alerts })), {
-    ...owner,
+  renderWithServer(<InstallationBanners />, (router) => router.rpc(
+    ActivityService.method.getInstallationStatus, () => ({ alerts }),
+  ), {
+    ...ownerSession,
     platform: true,
     scopes: ["admin:platform"],
   });

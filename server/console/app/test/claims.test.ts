@@ -28,7 +28,7 @@ describe("filters", () => {
     { ...emptyFilter, consumer: "orders", prefix: "a b: state:COMPLETED outcome:x" },
     { ...emptyFilter, outcomes: [Outcome.REJECTED, Outcome.SUCCEEDED], attempts: 3 },
   ];
-  test.each(all)("%j is the same in the field and in the address", (filter) => {
+  test.each(all)("%j round-trips through the search field and the URL", (filter) => {
     expect(parseFilter(formatFilter(filter))).toEqual({ ok: true, filter });
     expect(fromSearch({ ...toSearch(filter) })).toEqual(filter);
   });
@@ -43,7 +43,7 @@ describe("filters", () => {
     ],
     [{ age: "90 minutes" }, { ...emptyFilter, age: "90minutes" }],
     [{ consumer: 17 }, { ...emptyFilter, consumer: "17" }],
-  ])("an address with %j", (search, want) => {
+  ])("the URL parameters %j parse to their valid parts", (search, want) => {
     expect(fromSearch(search)).toEqual(want);
   });
 
@@ -65,14 +65,15 @@ describe("filters", () => {
     "outcome:DONE",
     "attempts:0",
     "attempts:x",
-  ])("%j is refused, and says why", (typed) => {
-    const read = parseFilter(typed);
-    expect(read.ok).toBe(false);
-    expect(read.ok ? "" : read.error).toMatch(/:/);
+  ])("%j is rejected with an error message", (typed) => {
+    const result = parseFilter(typed);
+    expect(result.ok).toBe(false);
+    expect(result.ok ? "" : result.error).toMatch(/:/);
   });
 });
 
-describe("explanations", () => {
+describe("the explanation of a record", () => {
+  // Columns: name, record, the next claim's decision, expected text, and whether the operator gets advice.
   const rows: [string, ClaimRecord, string, RegExp, boolean][] = [
     [
       "completed",
@@ -96,28 +97,28 @@ describe("explanations", () => {
     ],
     ["expired", record({ state: State.COMPLETED, expiresAt: ago(1), result: {} }), "GRANTED", /no sweep/, false],
     [
-      "at work",
+      "in progress",
       record({ state: State.IN_PROGRESS, leaseUntil: ago(-30), onLeaseLoss: OnLeaseLoss.REGRANT }),
       "IN_PROGRESS",
       /30 s more.*REGRANT/s,
       false,
     ],
     [
-      "at work, held",
+      "in progress under HOLD",
       record({ state: State.IN_PROGRESS, leaseUntil: ago(-30), onLeaseLoss: OnLeaseLoss.HOLD }),
       "IN_PROGRESS",
       /HOLD/,
       false,
     ],
     [
-      "lapsed",
+      "lease expired",
       record({ state: State.IN_PROGRESS, leaseUntil: ago(30), onLeaseLoss: OnLeaseLoss.REGRANT }),
       "GRANTED",
       /expired 30 s ago/,
       false,
     ],
     [
-      "lapsed, held",
+      "lease expired under HOLD",
       record({ state: State.IN_PROGRESS, leaseUntil: ago(30), onLeaseLoss: OnLeaseLoss.HOLD }),
       "IN_DOUBT",
       /operator/,
@@ -143,7 +144,7 @@ describe("explanations", () => {
   });
 });
 
-const hostile = [
+const hostileTexts = [
   "order-17",
   "with space",
   "it's",
@@ -158,24 +159,24 @@ const hostile = [
   "</script><img src=x onerror=alert(1)>",
 ];
 
-describe("copies", () => {
-  test.each(hostile)("a shell reads %j back", (text) => {
-    const read = spawnSync("bash", ["-c", `printf %s ${shellQuote(text)}`], { encoding: "utf8", env: { LC_ALL: "C.UTF-8" } });
-    expect(read.stdout).toBe(text);
-    // What is pasted has nothing that a terminal acts on.
+describe("copyable snippets", () => {
+  test.each(hostileTexts)("shellQuote(%j) round-trips through bash", (text) => {
+    const result = spawnSync("bash", ["-c", `printf %s ${shellQuote(text)}`], { encoding: "utf8", env: { LC_ALL: "C.UTF-8" } });
+    expect(result.stdout).toBe(text);
+    // The pasted text has no control or bidirectional characters.
     expect(shellQuote(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e\u2066-\u2069]/);
   });
 
-  test.each(hostile)("JSON reads %j back", (text) => {
+  test.each(hostileTexts)("jsonQuote(%j) round-trips and escapes control characters", (text) => {
     expect(JSON.parse(jsonQuote(text))).toBe(text);
     expect(jsonQuote(text)).not.toMatch(/[\u0000-\u001f\u007f-\u009f\u202a-\u202e]/);
   });
 
-  test("a half of a pair is no string of Go", () => {
+  test("goQuote replaces an unpaired surrogate", () => {
     expect(goQuote("a\ud800")).toBe('"a\ufffd"');
   });
 
-  test("all of them", () => {
+  test("the curl, CLI and Go lookup snippets quote the event ID and contain no API key", () => {
     const all = lookupSnippets("https://w.example", "orders", "it's", "");
     expect(all.curl).toContain("https://w.example/warifu.v1.ClaimService/Lookup");
     expect(all.curl).toContain(`-d '{"consumer":"orders","eventId":"it'\\''s"}'`);

@@ -19,7 +19,7 @@ test.each([
   [3_605_000, "1 h"],
   [90_061_000, "1 d 1 h"],
   [-5000, "-5 s"],
-])("%d ms is %s", (ms, want) => {
+])("formatMillis(%d) is %s", (ms, want) => {
   expect(formatMillis(ms)).toBe(want);
 });
 
@@ -29,7 +29,7 @@ test("an age has one unit and is never in the future", () => {
   expect([-61 * minute, 999, 1000].map(formatAge)).toEqual(["just now", "just now", "1 s ago"]);
 });
 
-test("times", () => {
+test("timestamps, relative times and durations are formatted for display", () => {
   expect(formatTimestamp(at(1_772_366_400_007), "UTC")).toBe("2026-03-01 12:00:00.007 UTC");
   expect(formatTimestamp(undefined, "UTC")).toBe("–");
   expect(formatRelative(at(1000), 4000)).toBe("3 s ago");
@@ -59,7 +59,7 @@ test.each([
   ["1 month", undefined],
   ["500ms", undefined],
   ["1constructor", undefined],
-])("%j is %s seconds", (text, want) => {
+])("parseSeconds(%j) is %s", (text, want) => {
   expect(parseSeconds(text)).toBe(want);
 });
 
@@ -77,19 +77,19 @@ test.each([
   ["a\u{e0100}\u180b", "a⟨U+E0100⟩⟨U+180B⟩"],
   ["half \ud800", "half ⟨U+D800⟩"],
   ["注文", "注文"],
-])("%j is shown as %s", (text, want) => {
+])("escapeInvisible(%j) is %s", (text, want) => {
   expect(escapeInvisible(text)).toBe(want);
 });
 
-test("parts keep what they are told to", () => {
+test("splitInvisible leaves allowed characters unescaped", () => {
   expect(splitInvisible("a\nb", "\n")).toEqual([{ text: "a\nb", hidden: false }]);
 });
 
-test("sizes", () => {
+test("byte sizes use decimal units", () => {
   expect([0, 999, 1000, 1_234_567, 5_000_000_000].map(formatBytes)).toEqual(["0 B", "999 B", "1 kB", "1.23 MB", "5 GB"]);
 });
 
-test("bytes", () => {
+test("hexdump formats and truncates bytes, and decodeUtf8 rejects invalid UTF-8", () => {
   expect(hexdump(new TextEncoder().encode("hello, world! 0123\n"))).toBe(
     "000000  68 65 6c 6c 6f 2c 20 77 6f 72 6c 64 21 20 30 31  hello, world! 01\n" +
       "000010  32 33 0a                                         23.",
@@ -99,7 +99,7 @@ test("bytes", () => {
   expect(decodeUtf8(new Uint8Array([0xc3, 0xa9]))).toBe("é");
 });
 
-/** The tree as JSON.parse would have it, but for numbers, which stay texts. */
+/** Converts the tree to plain values. Objects become lists of entries, and numbers stay strings. */
 function plain(json: Json): unknown {
   switch (json.kind) {
     case "object":
@@ -111,8 +111,8 @@ function plain(json: Json): unknown {
   }
 }
 
-describe("JSON", () => {
-  test("keeps every digit, and names that come twice", () => {
+describe("parseJson", () => {
+  test("preserves every digit and duplicate member names", () => {
     const tree = parseJson(' {"id": 12345678901234567890, "x": [1e400, -0, "\\u00e9\\n"], "x": null, "": {}} ');
     expect(tree && plain(tree)).toEqual([
       ["id", "12345678901234567890"],
@@ -141,11 +141,11 @@ describe("JSON", () => {
     "{a:1}",
     '"\\x"',
     "NaN",
-  ])("%j is none", (text) => {
+  ])("rejects %j", (text) => {
     expect(parseJson(text)).toBeUndefined();
   });
 
-  test("is bounded in its depth", () => {
+  test("rejects nesting beyond the depth limit", () => {
     expect(parseJson("[".repeat(depthMax) + "]".repeat(depthMax))).toBeDefined();
     expect(parseJson("[".repeat(depthMax + 2) + "]".repeat(depthMax + 2))).toBeUndefined();
     expect(parseJson("[".repeat(100_000))).toBeUndefined();

@@ -9,7 +9,7 @@ import { AttemptStatus, HistoryEntrySchema, HistoryService, OperatorVerb } from 
 import { EventView } from "../src/history/EventView";
 import { pagesMax } from "../src/history/useHistories";
 import { stepOf } from "../src/history/timeline-steps";
-import { draw } from "./render";
+import { renderWithServer } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({
   ...(await real()),
@@ -45,8 +45,8 @@ test("entries from a newer server get neutral labels", () => {
   expect(lastStep({}).badge).toBe("Unknown");
 });
 
-test("the page follows page tokens past empty pages, and says what the history lacks", async () => {
-  draw(<EventView eventId="e" consumer="" />, (router) =>
+test("the page follows page tokens past empty pages, and flags incomplete histories", async () => {
+  renderWithServer(<EventView eventId="e" consumer="" />, (router) =>
     router.rpc(HistoryService.method.explainEvent, ({ pageToken }) => {
       if (pageToken === "") return { histories: [{ consumer: "first", truncated: true }], nextPageToken: "empty" };
       if (pageToken === "empty") return { nextPageToken: "last", deliveriesDroppedUntil: timestampFromMs(0) };
@@ -59,9 +59,9 @@ test("the page follows page tokens past empty pages, and says what the history l
   expect(screen.queryByText("Not all consumers were searched")).toBeNull();
 });
 
-test("a search that never reaches the last page stops and says so", async () => {
+test("a search that never reaches the last page stops with a warning", async () => {
   let requests = 0;
-  draw(<EventView eventId="e" consumer="" />, (router) =>
+  renderWithServer(<EventView eventId="e" consumer="" />, (router) =>
     router.rpc(HistoryService.method.explainEvent, () => ({ nextPageToken: String(++requests) })),
   );
   await screen.findByText("Not all consumers were searched");
@@ -72,7 +72,7 @@ test.each([
   ["a server that ignores the filter", { claims: [{ consumer: "api", eventId: "unrelated" }] }],
   ["endless pages", { nextPageToken: "more" }],
 ])("a search by reference reports %s and shows no claim", async (_, page) => {
-  draw(<EventView eventId="key" consumer="" />, (router) =>
+  renderWithServer(<EventView eventId="key" consumer="" />, (router) =>
     router.rpc(HistoryService.method.explainEvent, () => ({})).rpc(ClaimAdminService.method.listClaims, () => page),
   );
   await screen.findByText("Not all unfinished claims were searched for this reference");

@@ -7,7 +7,7 @@ import { ClaimsView } from "../src/claims/ClaimsView";
 import { emptyFilter, type Filter } from "../src/claims/filter";
 import { ClaimAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
-import { draw } from "./render";
+import { renderWithServer } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({ ...(await real()), useNavigate: () => () => undefined }));
 
@@ -27,9 +27,9 @@ describe("a list of claims", () => {
     <ClaimsView title="Claims" intro="" filter={filter} onFilter={() => undefined} open={null} onOpen={() => undefined} />
   );
 
-  test("goes on where a page has none, and says so", async () => {
+  test("follows page tokens past empty pages", async () => {
     const tokens: string[] = [];
-    draw(view({ ...emptyFilter, outcomes: [Outcome.REJECTED] }), (router) => {
+    renderWithServer(view({ ...emptyFilter, outcomes: [Outcome.REJECTED] }), (router) => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => {
         tokens.push(m.pageToken);
         const next = tokens.length < 4 ? String(tokens.length) : "";
@@ -40,9 +40,9 @@ describe("a list of claims", () => {
     await waitFor(() => expect(screen.getByText("1 claim")).toBeDefined());
   });
 
-  test("shows how far a long search is, and can stop and continue it", async () => {
+  test("shows the progress of a long search, and can stop and continue it", async () => {
     const replies: (() => void)[] = [];
-    draw(view({ ...emptyFilter, attempts: 2 }), (router) => {
+    renderWithServer(view({ ...emptyFilter, attempts: 2 }), (router) => {
       router.rpc(ClaimAdminService.method.listClaims, async (m) => {
         if (m.pageToken !== "") await new Promise<void>((resolve) => replies.push(resolve));
         return { claims: [], scanned: 150_000, nextPageToken: `${m.pageToken}x` };
@@ -61,36 +61,36 @@ describe("a list of claims", () => {
 
   test("requests a rejected next page once, and again only on request", async () => {
     let rejected = 0;
-    draw(view(emptyFilter), (router) => {
+    renderWithServer(view(emptyFilter), (router) => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => {
         if (m.pageToken === "") return { claims: [claim("first")], nextPageToken: "2" };
         if (++rejected > 5) return new Promise(() => undefined); // ends a retry loop, which would hang the test
         throw new ConnectError("too many requests", Code.ResourceExhausted);
       });
     });
-    const settle = async (): Promise<void> => {
+    const waitTenFrames = async (): Promise<void> => {
       for (let i = 0; i < 10; i++) await new Promise(requestAnimationFrame);
     };
     await waitFor(() => expect(rejected).toBeGreaterThan(0));
-    await settle();
+    await waitTenFrames();
     expect(rejected).toBe(1);
     fireEvent.click(await screen.findByText("Try again"));
     await waitFor(() => expect(rejected).toBeGreaterThan(1));
-    await settle();
+    await waitTenFrames();
     expect(rejected).toBe(2);
   });
 
-  test("acts on what is in sight alone", async () => {
-    const routes: Parameters<typeof draw>[1] = (router) => {
+  test("clears the selection when the filter changes", async () => {
+    const routes: Parameters<typeof renderWithServer>[1] = (router) => {
       router.rpc(ClaimAdminService.method.listClaims, (m) => ({ claims: [claim(m.consumer === "" ? "one" : "other")] }));
       router.rpc(ClaimService.method.lookup, () => ({}));
     };
-    const drawn = draw(view(emptyFilter), routes);
+    const rendered = renderWithServer(view(emptyFilter), routes);
     await screen.findByText("1 claim");
     fireEvent.keyDown(screen.getByRole("grid"), { key: "j" });
     fireEvent.keyDown(screen.getByRole("grid"), { key: "x" });
     await screen.findByText("1 claim, 1 selected");
-    drawn.rerender(view({ ...emptyFilter, consumer: "orders" }));
+    rendered.rerender(view({ ...emptyFilter, consumer: "orders" }));
     await waitFor(() => expect(screen.queryByText(/selected/)).toBeNull());
   });
 });

@@ -161,13 +161,13 @@ describe("monthly usage", () => {
 });
 
 describe("health", () => {
-  const bad = (figures: Record<string, number>): string[] =>
-    readings(new Map(Object.entries(figures)))
+  const flaggedLabels = (metrics: Record<string, number>): string[] =>
+    readings(new Map(Object.entries(metrics)))
       .filter((r) => r.bad)
       .map((r) => r.label);
 
-  test("all is well", () => {
-    const well = {
+  test("healthy metrics raise no flag", () => {
+    const healthy = {
       ready: 1,
       store_up: 1,
       breaker_state: 0,
@@ -176,8 +176,8 @@ describe("health", () => {
       rpc_queued: 0,
       sweep_lag_seconds: 10,
     };
-    expect(bad(well)).toEqual([]);
-    expect(readings(new Map(Object.entries(well)))).toHaveLength(6);
+    expect(flaggedLabels(healthy)).toEqual([]);
+    expect(readings(new Map(Object.entries(healthy)))).toHaveLength(6);
   });
 
   test.each([
@@ -186,8 +186,8 @@ describe("health", () => {
     [{ sweep_lag_seconds: 7200 }, "Sweep lag"],
     [{ unprotected_runs: 1 }, "Unprotected runs since start"],
     [{ filter_fill_ratio: 0.9 }, "Filter fill"],
-  ])("%j is to be looked at", (figures, label) => {
-    expect(bad(figures)).toEqual([label]);
+  ])("%j is flagged", (metrics, label) => {
+    expect(flaggedLabels(metrics)).toEqual([label]);
   });
 
   test("false positives are measured against negatives", () => {
@@ -204,7 +204,7 @@ describe("health", () => {
 });
 
 describe("the playground", () => {
-  const stage = { consumer: "sandbox", eventId: "e", leaseSeconds: 60 };
+  const scenario = { consumer: "sandbox", eventId: "e", leaseSeconds: 60 };
   const server = (decision: Decision, status: Status): ReturnType<typeof createClient<typeof ClaimService>> =>
     createClient(
       ClaimService,
@@ -220,16 +220,16 @@ describe("the playground", () => {
 
   test("a grant can be completed", async () => {
     const claims = server(Decision.GRANTED, Status.OK);
-    const { step: move, attempt } = await claim(claims, stage, "worker A", "x");
+    const { step: move, attempt } = await claim(claims, scenario, "worker A", "x");
     expect(move.response).toBe("GRANTED, fence 7");
     expect(attempt?.fence).toBe(7n);
-    if (attempt === undefined) throw new Error("it was granted");
-    expect((await complete(claims, stage, attempt, "r")).response).toBe("OK");
-    expect((await complete(claims, stage, { ...attempt, fence: 6n }, "r")).explanation).toContain("result is ignored");
+    if (attempt === undefined) throw new Error("expected a granted attempt");
+    expect((await complete(claims, scenario, attempt, "r")).response).toBe("OK");
+    expect((await complete(claims, scenario, { ...attempt, fence: 6n }, "r")).explanation).toContain("result is ignored");
   });
 
-  test("a duplicate shows what was stored, and is nobody’s to complete", async () => {
-    const { step: move, attempt } = await claim(server(Decision.DUPLICATE, Status.OK), stage, "worker B", "x");
+  test("a duplicate shows the stored result, and has no attempt to complete", async () => {
+    const { step: move, attempt } = await claim(server(Decision.DUPLICATE, Status.OK), scenario, "worker B", "x");
     expect(move.response).toBe("DUPLICATE, with the result “of e”");
     expect(attempt).toBeUndefined();
   });

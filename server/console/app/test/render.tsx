@@ -9,7 +9,7 @@ import { newQueryClient } from "../src/app/App";
 import { SettingsProvider } from "../src/app/settings";
 import { AuthContext } from "../src/app/auth-context";
 
-export const owner: Session = {
+export const ownerSession: Session = {
   keyId: "key-1",
   person: "",
   tenant: "acme",
@@ -22,8 +22,10 @@ export const owner: Session = {
   version: "v1",
 };
 
-/** Draws a view for somebody, before a server that is these routes. */
-export function draw(view: ReactNode, routes: (router: ConnectRouter) => void, session: Session = owner): RenderResult {
+/** Renders a view for a signed-in session, against a fake server that consists of `routes`. */
+export function renderWithServer(
+  view: ReactNode, routes: (router: ConnectRouter) => void, session: Session = ownerSession,
+): RenderResult {
   const [client, transport] = [newQueryClient(), createRouterTransport(routes)];
   return render(view, {
     wrapper: ({ children }) => (

@@ -1,7 +1,7 @@
 import { configure } from "@testing-library/react";
 import { afterAll, vi } from "vitest";
 
-// A machine with other work is slow, and that is no fault of a view.
+// A busy machine is slow, which must not fail a test.
 configure({ asyncUtilTimeout: 120_000 });
 
 // Test files share a process.
@@ -12,7 +12,7 @@ afterAll(() => {
   history.replaceState(null, "", "/");
 });
 
-// What jsdom lacks and components ask for.
+// Stub the APIs that the components need and jsdom lacks.
 Object.defineProperty(window, "matchMedia", {
   configurable: true,
   value: (query: string) => ({
@@ -31,7 +31,7 @@ Object.defineProperty(document, "fonts", { configurable: true, value: new EventT
 
 class Observer {
   observe(): void {
-    // Nothing changes its size here.
+    // Elements never resize in jsdom.
   }
   unobserve(): void {
     // As above.

@@ -48,31 +48,34 @@ test.each([
   [["claim"], ["Playground"]],
   [["admin:tenant"], tenantAdminPages],
   [["admin:platform"], ["Overview", "Tenants"]],
-])("%j sees %j", (scopes, want) => {
-  expect(navItemsFor(session(scopes)).map((p) => p.label)).toEqual(want);
+])("the scopes %j show the pages %j", (scopes, want) => {
+  expect(navItemsFor(session(scopes)).map((policy) => policy.label)).toEqual(want);
   expect(hasScope(session(scopes), "resolve")).toBe(scopes.includes("resolve"));
 });
 
-test("paused is paused", () => {
+test("a refresh interval of 0 also disables refresh on focus and reconnect", () => {
   expect(refreshOptions(0)).toEqual({ refetchInterval: false, refetchOnWindowFocus: false, refetchOnReconnect: false });
   expect(refreshOptions(5000)).toEqual({ refetchInterval: 5000, refetchOnWindowFocus: true, refetchOnReconnect: true });
 });
 
-describe("the audit log as a file", () => {
-  test.each(["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "＝1"])("%j is no formula", (text) => {
-    expect(csvField(text).replace(/^"/, "")).toMatch(/^'/);
-  });
+describe("the audit log export", () => {
+  test.each(["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "＝1"])(
+    "prefixes %j so that a spreadsheet does not run it as a formula",
+    (bigintAsString) => {
+      expect(csvField(bigintAsString).replace(/^"/, "")).toMatch(/^'/);
+    },
+  );
 
   test.each([
     ["plain", "plain"],
     ['a,"b"', '"a,""b"""'],
     ["two\nlines", '"two\nlines"'],
     ["", ""],
-  ])("%j", (text, want) => {
-    expect(csvField(text)).toBe(want);
+  ])("quotes the CSV field %j only if needed", (bigintAsString, want) => {
+    expect(csvField(bigintAsString)).toBe(want);
   });
 
-  test("whole", () => {
+  test("writes an entry as CSV and as JSON", () => {
     const entry = create(AuditEntrySchema, {
       at: timestampFromMs(0),
       actor: "k",
@@ -89,24 +92,24 @@ describe("the audit log as a file", () => {
 });
 
 describe("policies", () => {
-  const p = create(ConsumerPolicySchema, {
+  const policy = create(ConsumerPolicySchema, {
     onLeaseLoss: OnLeaseLoss.HOLD,
     redeliveryWindow: { seconds: 129_600n },
     attemptsMax: 5,
     sliding: true,
   });
 
-  test("a draft is the policy that it came from", () => {
-    const draft = draftOf(p);
+  test("a policy round-trips through its form draft", () => {
+    const draft = draftOf(policy);
     expect(draft.redeliveryWindow).toBe("36h");
-    expect(create(ConsumerPolicySchema, policyOf(draft))).toEqual(p);
+    expect(create(ConsumerPolicySchema, policyOf(draft))).toEqual(policy);
     expect(create(ConsumerPolicySchema, policyOf(draftOf(undefined)))).toEqual(create(ConsumerPolicySchema, {}));
   });
 
-  test("differences are what changed, in words", () => {
-    expect(differences(draftOf(p), draftOf(p))).toEqual([]);
+  test("differences lists each changed field with readable values", () => {
+    expect(differences(draftOf(policy), draftOf(policy))).toEqual([]);
     expect(
-      differences(draftOf(p), { ...draftOf(p), onLeaseLoss: OnLeaseLoss.UNSPECIFIED, retention: "7d", sliding: false }),
+      differences(draftOf(policy), { ...draftOf(policy), onLeaseLoss: OnLeaseLoss.UNSPECIFIED, retention: "7d", sliding: false }),
     ).toEqual([
       { label: "On lease expiry", before: "HOLD", after: "REGRANT" },
       { label: "Retention", before: "twice the window (default)", after: "7d" },
@@ -114,14 +117,14 @@ describe("policies", () => {
     ]);
   });
 
-  test("what cannot be read is named", () => {
-    expect([...invalidFields({ ...draftOf(p), retention: "soon", attemptsMax: "-1", leaseMax: "1h" })]).toEqual([
+  test("invalidFields lists the fields that do not parse", () => {
+    expect([...invalidFields({ ...draftOf(policy), retention: "soon", attemptsMax: "-1", leaseMax: "1h" })]).toEqual([
       "retention",
       "attemptsMax",
     ]);
   });
 
-  test("a guarantee never says exactly once, and says what may happen twice", () => {
+  test("the guarantee text never promises exactly once, and describes when work can repeat", () => {
     const base = { retention: { seconds: 3600n }, redeliveryWindow: { seconds: 1800n } };
     const open = describeGuarantees(
       create(PolicySchema, { ...base, onUnavailable: OnUnavailable.FAIL_OPEN, onTooOld: OnTooOld.GRANT }),
@@ -145,13 +148,13 @@ test.each([
   expect(keyState(create(KeySchema, init), 1000)).toBe(want);
 });
 
-test("kinds of findings have words, known or not", () => {
+test("known kinds of findings have labels, and an unknown kind shows its name", () => {
   expect(kindOf("reconcile.ran_twice").label).toBe("Ran twice");
   expect(kindOf("quota.keys").description).toContain("keys");
   expect(kindOf("something.new").label).toBe("something.new");
 });
 
-test("quotas are full by the tenth of a percent, and without limit not at all", () => {
+test("quota usage is a percentage capped at 100, and undefined without a limit", () => {
   expect([
     percentUsed({ used: 1n, limit: 0n }),
     percentUsed({ used: 1n, limit: 8n }),
@@ -159,12 +162,12 @@ test("quotas are full by the tenth of a percent, and without limit not at all", 
   ]).toEqual([undefined, 12.5, 100]);
 });
 
-describe("a plan of capacity", () => {
-  test("rates are as far from each other in ratio", () => {
+describe("the capacity planner", () => {
+  test("the rate slider is logarithmic", () => {
     expect([0, 20, 60, 66, rateSteps].map(rateAt)).toEqual([1, 10, 1000, 2000, 1_000_000]);
   });
 
-  test("each slider stands for a setting, and says which", () => {
+  test("each slider changes exactly one request field and its own label", () => {
     const none = new Uint8Array();
     expect(ask(defaultWorkload, none)).toEqual({
       clients: 0,
@@ -183,7 +186,9 @@ describe("a plan of capacity", () => {
       const high = ask({ ...defaultWorkload, store: 1, [name]: max }, none);
       const low = ask({ ...defaultWorkload, store: 1, [name]: 0 }, none);
       expect(
-        Object.values(high).filter((v, i) => JSON.stringify(v, text) !== JSON.stringify(Object.values(low)[i], text)),
+        Object.values(high).filter(
+          (v, i) => JSON.stringify(v, bigintAsString) !== JSON.stringify(Object.values(low)[i], bigintAsString),
+        ),
       ).toHaveLength(1);
       expect(sliderLabels[name]({ ...defaultWorkload, [name]: max })).not.toBe(
         sliderLabels[name]({ ...defaultWorkload, [name]: 0 }),
@@ -193,16 +198,16 @@ describe("a plan of capacity", () => {
   });
 });
 
-const text = (_: string, v: unknown): unknown => (typeof v === "bigint" ? String(v) : v);
+const bigintAsString = (_: string, v: unknown): unknown => (typeof v === "bigint" ? String(v) : v);
 
-describe("what delivers events", () => {
-  test("is asked about as it was written", () => {
-    const asked = toWindowRequest(
+describe("the redelivery window planner", () => {
+  test("converts each broker's form fields to the request", () => {
+    const sqs = toWindowRequest(
       "sqs",
       { messageRetention: "4d", maxReceives: "5", fifo: "yes", longestWait: "" },
       KafkaOffsetReset.EARLIEST,
     );
-    expect(asked.upstream).toMatchObject({
+    expect(sqs.upstream).toMatchObject({
       case: "sqs",
       value: { messageRetention: { seconds: 345_600n }, maxReceives: 5, fifo: true },
     });
@@ -216,14 +221,14 @@ describe("what delivers events", () => {
     });
   });
 
-  test("what cannot be read is named", () => {
+  test("invalidSettings lists the fields that do not parse", () => {
     expect(invalidSettings(settings.webhook, { delays: "10s soon", attempts: "-1", initial: "1m" })).toEqual([
       "delays",
       "attempts",
     ]);
   });
 
-  test("has no setting that the API does not know", () => {
+  test("offers only settings that the API defines", () => {
     for (const [upstream, all] of Object.entries(settings)) {
       const known =
         PlanWindowRequestSchema.fields.find((f) => f.localName === upstream)?.message?.fields.map((f) => f.localName) ?? [];

@@ -1,4 +1,4 @@
-// What a program of somebody else's may write; the compiler checks it, nothing runs it.
+// A sample application that uses the package. The tests type-check it and never run it.
 
 import { type Claim, createClient, type Handler, textOf, WarifuError } from "@warifu/client";
 import * as digest from "@warifu/client/digest";
@@ -11,8 +11,8 @@ const handler: Handler = (grant, signal) => {
   return { body: grant.unprotected ? "" : String(grant.fence + 1n) };
 };
 
-/** Every decision, and the compiler knows when one is missing. */
-export function said(claim: Claim): string {
+/** Handles every decision, so that compilation fails if one is added. */
+export function describeClaim(claim: Claim): string {
   switch (claim.decision) {
     case "GRANTED":
       return claim.grant.attemptId;
@@ -40,7 +40,7 @@ export async function main(): Promise<string> {
   }
 }
 
-/** The declarations of these are checked by naming them, without Node's types beside them. */
+/** Referencing these modules checks that their declarations compile without Node's types. */
 export const others = [handlers, testing];
 
 // @ts-expect-error -- an event needs an ID

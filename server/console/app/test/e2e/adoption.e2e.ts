@@ -4,16 +4,16 @@ import { beforeAll, expect, onTestFinished, test } from "vitest";
 import { createClient } from "../../../../../sdk/typescript/src/index";
 import { flushReports, observe } from "../../../../../sdk/typescript/src/observe";
 import { AliasService } from "../../src/gen/warifu/v1/alias_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  return () => world.stop();
+  testbed = await startTestbed();
+  return () => testbed.stop();
 });
 
 test("a team observes its duplicates, and then enforces under a new name", async () => {
-  const { url, apiKey } = world.server;
+  const { url, apiKey } = testbed.server;
   const [observing, enforcing] = [createClient({ url, apiKey, observe }), createClient({ url, apiKey })];
   for (const client of [observing, enforcing]) onTestFinished(() => client.close());
   let runs = 0;
@@ -32,13 +32,13 @@ test("a team observes its duplicates, and then enforces under a new name", async
   await enforcing.do({ consumer: "sales", id: "o-1", digests: [{ scheme: "test", value: Uint8Array.of(1) }] }, handler);
   expect(runs).toBe(3);
 
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   await visitor.signIn(apiKey);
   await visitor.page.getByText("1 delivery would have been a duplicate, and 1 delivery would have been a mismatch").waitFor();
-  await visitor.picture("observe");
+  await visitor.screenshot("observe");
   await visitor.findEvent("o-1");
   await visitor.page.getByText("In observe mode, the handler ran anyway.").first().waitFor();
   await visitor.page.getByRole("link", { name: "Consumers" }).click();
   await visitor.page.getByText("Also named sales").waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

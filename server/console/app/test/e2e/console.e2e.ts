@@ -1,18 +1,18 @@
 import { beforeAll, describe, expect, test } from "vitest";
 import { startHttp } from "../../../../../sdk/typescript/test/listen";
 import { OnLeaseLoss, Outcome, State } from "../../src/gen/warifu/v1/claim_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 
 const uuid = (): string => crypto.randomUUID();
 
-/** An event that was completed with a result. */
-async function completed(consumer: string, eventId: string, result: string): Promise<void> {
-  const { claims } = world.api();
+/** Completes an event with a JSON result. */
+async function completeEvent(consumer: string, eventId: string, result: string): Promise<void> {
+  const { claims } = testbed.api();
   const attemptId = uuid();
   const granted = await claims.claim({ consumer, eventId, attemptId, lease: { seconds: 60n } });
-  if (granted.grant === undefined) throw new Error(`it The next claim returns ${granted.decision}`);
+  if (granted.grant === undefined) throw new Error(`expected a grant, got the decision ${granted.decision}`);
   await claims.complete({
     consumer,
     eventId,
@@ -22,9 +22,9 @@ async function completed(consumer: string, eventId: string, result: string): Pro
   });
 }
 
-/** An event whose worker is lost, of a consumer that holds such events back. */
-async function doubtful(consumer: string, eventId: string): Promise<void> {
-  const { claims, tenant } = world.api();
+/** Puts an event in doubt, by letting its lease expire under HOLD. */
+async function putInDoubt(consumer: string, eventId: string): Promise<void> {
+  const { claims, tenant } = testbed.api();
   await tenant.putConsumer({
     name: consumer,
     policy: { onLeaseLoss: OnLeaseLoss.HOLD },
@@ -36,20 +36,20 @@ async function doubtful(consumer: string, eventId: string): Promise<void> {
 
 describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) => {
   beforeAll(async () => {
-    world = await newWorld({ postgres: store === "PostgreSQL" });
-    return () => world.stop();
+    testbed = await startTestbed({ postgres: store === "PostgreSQL" });
+    return () => testbed.stop();
   });
 
-  test("a newcomer finds a claim, understands it, decides one in doubt, and rotates a key", async () => {
-    await completed("shop", "order-17", '{"payment": 12345678901234567890}');
-    await doubtful("bank", "transfer-1");
-    const visitor = await Visitor.at(world);
+  test("a new user finds a claim, reads its explanation, resolves one in doubt, and rotates a key", async () => {
+    await completeEvent("shop", "order-17", '{"payment": 12345678901234567890}');
+    await putInDoubt("bank", "transfer-1");
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey);
+    await visitor.signIn(testbed.server.apiKey);
     await page.getByRole("heading", { name: "Overview" }).waitFor();
     await page.getByRole("link", { name: "Claims" }).click();
     await page.getByText("order-17").waitFor();
-    await visitor.picture("claims");
+    await visitor.screenshot("claims");
 
     await page.keyboard.press("/");
     await page.keyboard.type("consumer:shop id:order");
@@ -58,7 +58,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByText("order-17").click();
     await page.getByText("The next claim returns DUPLICATE").waitFor();
     await page.getByText("12345678901234567890").waitFor();
-    await visitor.picture("claim");
+    await visitor.screenshot("claim");
     const link = page.url();
     await page.keyboard.press("Escape");
 
@@ -66,7 +66,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByText("transfer-1").click();
     await page.getByRole("button", { name: "Allow retry…" }).click();
     await page.getByLabel("Reason").fill("the bank knows nothing of it");
-    await visitor.picture("decide");
+    await visitor.screenshot("decide");
     await page.getByRole("button", { name: "Allow retry", exact: true }).click();
     await page.getByText("The next claim returns GRANTED").waitFor();
     await page.keyboard.press("Escape");
@@ -82,7 +82,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByRole("button", { name: "Rotate", exact: true }).click();
     const second = await page.getByLabel("Secret").textContent();
     await page.getByRole("button", { name: "Done" }).click();
-    await visitor.picture("keys");
+    await visitor.screenshot("keys");
     expect(first).toMatch(/^wf_/);
     expect(second).toMatch(/^wf_/);
     expect(second).not.toBe(first);
@@ -90,15 +90,15 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByRole("link", { name: "Audit log" }).click();
     await page.getByText("the bank knows nothing of it").waitFor();
     await page.getByText("yearly").waitFor();
-    await visitor.picture("audit");
+    await visitor.screenshot("audit");
 
-    // The address is a permalink.
+    // The URL is a permalink.
     await page.goto(link);
     await page.getByText("The next claim returns DUPLICATE").waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  describe("IDs that others made", () => {
+  describe("hostile event IDs", () => {
     const ids = [
       "<img src=x onerror=alert(document.domain)>",
       '"><svg/onload=alert(1)>',
@@ -111,17 +111,17 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       "é 注文 😀",
     ];
 
-    test("are text in the list, in the drawer and in addresses", async () => {
-      for (const id of ids) await completed("hostile", id, "<script>alert(1)</script>");
-      const visitor = await Visitor.at(world);
+    test("render as plain text in the list and in the drawer", async () => {
+      for (const id of ids) await completeEvent("hostile", id, "<script>alert(1)</script>");
+      const visitor = await Visitor.at(testbed);
       const { page } = visitor;
       page.on("dialog", (dialog) => {
-        visitor.faults.push(`a dialogue: ${dialog.message()}`);
+        visitor.errors.push(`a dialogue: ${dialog.message()}`);
         void dialog.dismiss();
       });
-      await visitor.signIn(world.server.apiKey, "claims?consumer=hostile");
+      await visitor.signIn(testbed.server.apiKey, "claims?consumer=hostile");
       await page.getByText(`${ids.length} claims`, { exact: true }).waitFor();
-      await visitor.picture("hostile");
+      await visitor.screenshot("hostile");
       const rows = page.getByRole("row");
       expect(await rows.count()).toBe(ids.length + 1);
       for (let i = 1; i <= ids.length; i++) {
@@ -133,17 +133,17 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       }
       expect(await page.locator("img, svg[onload], script:not([src])").count()).toBe(0);
       expect(await page.getByText("U+202E").count()).toBeGreaterThan(0);
-      await visitor.leave();
+      await visitor.expectNoErrorsAndClose();
     });
   });
 
-  test("each role sees what it may, and the server refuses the rest", async () => {
-    await completed("shop", "order-1", "1");
-    const { tenant } = world.api();
-    const made = await tenant.createKey({ scopes: ["read"], change: { reason: "a test", changeId: uuid() } });
-    const visitor = await Visitor.at(world);
+  test("a read-only key sees no actions or admin pages, and signing out invalidates its cookie", async () => {
+    await completeEvent("shop", "order-1", "1");
+    const { tenant } = testbed.api();
+    const created = await tenant.createKey({ scopes: ["read"], change: { reason: "a test", changeId: uuid() } });
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(made.secret, "claims?consumer=shop");
+    await visitor.signIn(created.secret, "claims?consumer=shop");
     await page.getByText("order-1").first().click();
     await page.getByText("The next claim returns DUPLICATE").waitFor();
     expect(await page.getByRole("button", { name: /Forget|Allow retry|Mark as/ }).count()).toBe(0);
@@ -151,9 +151,9 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     expect(await page.getByRole("link", { name: "API keys" }).count()).toBe(0);
     await page.goto(`${visitor.base}keys`);
     await page.getByText("permission_denied", { exact: true }).waitFor();
-    await visitor.picture("refused");
+    await visitor.screenshot("refused");
 
-    // Signing out is the server's: the cookie is good for nothing then.
+    // Signing out ends the session on the server, so the old cookie no longer works.
     const before = await visitor.context.cookies();
     await page.getByRole("button", { name: "Account and preferences" }).click();
     await page.getByRole("menuitem", { name: "Sign out" }).click();
@@ -161,23 +161,23 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await visitor.context.addCookies(before);
     await page.reload();
     await page.getByLabel("API key").waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  test("an operator decides about claims, and administers nothing", async () => {
-    await doubtful("bank-b", "transfer-9");
-    const { tenant } = world.api();
-    const made = await tenant.createKey({ scopes: ["read", "resolve"], change: { reason: "a test", changeId: uuid() } });
-    const visitor = await Visitor.at(world);
+  test("an operator can assign and resolve claims, but cannot open admin pages", async () => {
+    await putInDoubt("bank-b", "transfer-9");
+    const { tenant } = testbed.api();
+    const created = await tenant.createKey({ scopes: ["read", "resolve"], change: { reason: "a test", changeId: uuid() } });
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(made.secret, "in-doubt");
+    await visitor.signIn(created.secret, "in-doubt");
     await page.getByText("transfer-9").click();
     await page.getByRole("button", { name: "Assign…" }).click();
     await page.getByLabel("Assignee", { exact: true }).fill("Ann <b>on call</b>");
     await page.getByLabel(/Reason/).fill("an operator has the phone");
     await page.getByRole("button", { name: "Assign", exact: true }).click();
     await page.getByText(/Assigned to .* since/).waitFor();
-    await visitor.picture("assigned");
+    await visitor.screenshot("assigned");
     await page.keyboard.press("Escape");
     await page.getByRole("radiogroup").getByText("Unassigned").click();
     await page.waitForURL(/whose=nobody/);
@@ -193,9 +193,9 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       const entry = log.entries.find((e) => e.reason === reason);
       return [entry?.actor, entry?.action];
     };
-    expect(entryOf("an operator asked the bank")).toEqual([made.key?.id, "claim.retry"]);
-    expect(entryOf("an operator has the phone")).toEqual([made.key?.id, "claim.assign"]);
-    expect((await world.api().admin.listAssignments({})).assignments).toEqual([]);
+    expect(entryOf("an operator asked the bank")).toEqual([created.key?.id, "claim.retry"]);
+    expect(entryOf("an operator has the phone")).toEqual([created.key?.id, "claim.assign"]);
+    expect((await testbed.api().admin.listAssignments({})).assignments).toEqual([]);
     await page.keyboard.press("Escape");
     for (const name of ["API keys", "Consumers", "Audit log", "Usage", "Tenants"])
       expect(await page.getByRole("link", { name, exact: true }).count(), name).toBe(0);
@@ -203,32 +203,32 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       await page.goto(`${visitor.base}${path}`);
       await page.getByText("permission_denied", { exact: true }).first().waitFor();
     }
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  test("a key that is revoked ends its sessions, and one is back where one was", async () => {
-    const { tenant } = world.api();
-    const made = await tenant.createKey({ scopes: ["read"], change: { reason: "a test", changeId: uuid() } });
-    const visitor = await Visitor.at(world);
+  test("revoking a key ends its session, and signing in again returns to the same page", async () => {
+    const { tenant } = testbed.api();
+    const created = await tenant.createKey({ scopes: ["read"], change: { reason: "a test", changeId: uuid() } });
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    // A request that meets the revocation would sign the user out before the click below.
+    // A background request after the revocation would sign the user out before the click below.
     await page.addInitScript(() => localStorage.setItem("warifu-refresh", "0"));
-    await visitor.signIn(made.secret, "claims?consumer=unused&state=COMPLETED");
+    await visitor.signIn(created.secret, "claims?consumer=unused&state=COMPLETED");
     await page.getByText("No matching claims").waitFor();
     await tenant.revokeKey({
-      id: made.key?.id ?? "",
-      change: { reason: "a test", changeId: uuid(), expectedVersion: made.key?.version ?? 0n },
+      id: created.key?.id ?? "",
+      change: { reason: "a test", changeId: uuid(), expectedVersion: created.key?.version ?? 0n },
     });
     await page.getByRole("link", { name: "In doubt" }).click();
-    await page.getByLabel("API key").fill(world.server.apiKey);
+    await page.getByLabel("API key").fill(testbed.server.apiKey);
     await page.getByRole("button", { name: "Sign in" }).click();
     await page.getByRole("heading", { name: "In doubt" }).waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
   test("other sites can neither frame the console nor post to it", async () => {
-    const visitor = await Visitor.at(world);
-    await visitor.signIn(world.server.apiKey);
+    const visitor = await Visitor.at(testbed);
+    await visitor.signIn(testbed.server.apiKey);
     const [cookie] = await visitor.context.cookies();
     expect(cookie).toMatchObject({ name: "__Host-warifu-session", httpOnly: true, secure: true, sameSite: "Strict", path: "/" });
     expect(await visitor.page.evaluate(() => document.cookie)).toBe("");
@@ -242,7 +242,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.waitForLoadState("networkidle");
     expect(page.frames().map((frame) => frame.url())).toContain("chrome-error://chromewebdata/");
     const method = `${visitor.base}api/warifu.v1.TenantAdminService/CreateKey`;
-    const before = (await world.api().tenant.listKeys({})).keys.length;
+    const before = (await testbed.api().tenant.listKeys({})).keys.length;
     await page.evaluate(async (url) => {
       const body = JSON.stringify({ scopes: ["read"], change: { reason: "theft" } });
       for (const credentials of ["include", "omit"] as const) {
@@ -250,20 +250,20 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
           () => undefined,
         );
       }
-      const asked = fetch(url, {
+      const request = fetch(url, {
         method: "POST",
         credentials: "include",
         headers: { "Content-Type": "application/json", "Connect-Protocol-Version": "1" },
         body,
       });
-      await asked.then(
+      await request.then(
         () => {
-          throw new Error("another site was let in");
+          throw new Error("a cross-site request succeeded");
         },
         () => undefined,
       );
     }, method);
-    expect((await world.api().tenant.listKeys({})).keys.length).toBe(before);
+    expect((await testbed.api().tenant.listKeys({})).keys.length).toBe(before);
     const refused = await fetch(`${visitor.base}session`, {
       method: "DELETE",
       headers: { "Sec-Fetch-Site": "cross-site", Cookie: `${cookie?.name}=${cookie?.value}` },
@@ -272,13 +272,13 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.close();
     await visitor.page.reload();
     await visitor.page.getByRole("banner").waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  test("the playground plays what two workers do", async () => {
-    const visitor = await Visitor.at(world);
+  test("the playground shows the decisions for a claim, a mismatch, a redelivery and a crash", async () => {
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey, "playground");
+    await visitor.signIn(testbed.server.apiKey, "playground");
     await page.getByRole("button", { name: "Claim", exact: true }).click();
     await page.getByText(/^GRANTED, fence/).waitFor();
     await page.getByRole("button", { name: "Send different content" }).click();
@@ -289,7 +289,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByText("OK", { exact: true }).waitFor();
     await page.getByRole("button", { name: "Redeliver" }).click();
     await page.getByText("DUPLICATE, with the result “reserved 3”").waitFor();
-    await visitor.picture("playground");
+    await visitor.screenshot("playground");
 
     await page.getByRole("button", { name: "New event" }).click();
     await page.getByRole("button", { name: "Crash a worker" }).click();
@@ -298,6 +298,6 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       .getByText(/^GRANTED, fence/)
       .nth(1)
       .waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 });

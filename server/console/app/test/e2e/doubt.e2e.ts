@@ -5,17 +5,17 @@ import { type AddressInfo } from "node:net";
 import { type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { Decision, OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
-  return () => world.stop();
+  testbed = await startTestbed({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
+  return () => testbed.stop();
 });
 
 /** Puts the events 0000, 0001 and so on in doubt. */
 async function putInDoubt(consumer: string, count: number): Promise<void> {
-  const { claims, tenant, admin } = world.api();
+  const { claims, tenant, admin } = testbed.api();
   await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   const ids = Array.from({ length: count }, (_, i) => String(i).padStart(4, "0"));
   for (let first = 0; first < count; first += 500) {
@@ -39,9 +39,9 @@ function upload(page: Page, text: string): Promise<void> {
 
 test("claims in doubt are exported, and resolved from the file", async () => {
   await putInDoubt("file", 1000);
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "in-doubt?consumer=file");
+  await visitor.signIn(testbed.server.apiKey, "in-doubt?consumer=file");
   const download = page.waitForEvent("download");
   await page.getByRole("button", { name: "Export all that match" }).click();
   const exported = await readFile(await (await download).path(), "utf8");
@@ -54,7 +54,7 @@ test("claims in doubt are exported, and resolved from the file", async () => {
   await page.getByText("line 3 lists the same claim").waitFor();
   await page.getByRole("dialog").getByLabel("Reason").fill("a test");
   expect(await page.getByRole("button", { name: "Apply" }).isDisabled()).toBe(true);
-  await visitor.picture("file-invalid");
+  await visitor.screenshot("file-invalid");
   await upload(page, file);
   await page.getByLabel("Rows without an action").selectOption("resolve");
   await page.getByText("999 to resolve, 1 to retry").waitFor();
@@ -68,7 +68,7 @@ test("claims in doubt are exported, and resolved from the file", async () => {
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
   await upload(page, file);
   await page.getByText("1 already resolved, 999 skipped").waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a team adds a webhook, sees that it fails, and resolves all claims that match", async ({ onTestFinished }) => {
@@ -76,9 +76,9 @@ test("a team adds a webhook, sees that it fails, and resolves all claims that ma
   const receiver = createServer((_, response) => response.writeHead(status, { connection: "close" }).end()).listen(0, "127.0.0.1");
   onTestFinished(() => void receiver.close());
   await once(receiver, "listening");
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "webhook");
+  await visitor.signIn(testbed.server.apiKey, "webhook");
   await page.getByRole("button", { name: "Add a webhook" }).click();
   await page.getByLabel("URL").fill(`http://127.0.0.1:${(receiver.address() as AddressInfo).port}/hook`);
   await submit(page, "Save");
@@ -95,7 +95,7 @@ test("a team adds a webhook, sees that it fails, and resolves all claims that ma
     return failing.isVisible();
   };
   await expect.poll(reloaded, { timeout: 30_000, interval: 1000 }).toBe(true);
-  await visitor.picture("webhook");
+  await visitor.screenshot("webhook");
   await page.getByRole("button", { name: "Delete…" }).click();
   await submit(page, "Delete");
   await page.getByText("No webhook yet").waitFor();
@@ -104,10 +104,10 @@ test("a team adds a webhook, sees that it fails, and resolves all claims that ma
   await page.getByRole("button", { name: "Resolve all that match…" }).click();
   await submit(page, "Resolve all");
   await page.getByText("1 changed").waitFor();
-  const again = await world.api().claims.claim({ consumer: "hook", eventId: "0000", attemptId: crypto.randomUUID() });
+  const again = await testbed.api().claims.claim({ consumer: "hook", eventId: "0000", attemptId: crypto.randomUUID() });
   expect(again.decision).toBe(Decision.DUPLICATE);
   await page.reload();
   await page.getByRole("button", { name: "Resolve all that match…" }).click();
   await page.getByText("Nothing matched").waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

@@ -3,18 +3,18 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { beforeAll, expect, test } from "vitest";
 import { OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  return () => world.stop();
+  testbed = await startTestbed();
+  return () => testbed.stop();
 });
 
 const refunded = { text: "返金済み", shiftJis: Buffer.from("95d48be08dcf82dd", "hex") };
 
 async function putInDoubt(consumer: string, eventIds: readonly string[]): Promise<void> {
-  const { claims, tenant, admin } = world.api();
+  const { claims, tenant, admin } = testbed.api();
   await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   const items = eventIds.map((eventId) => ({ consumer, eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } }));
   await claims.batchClaim({ items });
@@ -23,7 +23,7 @@ async function putInDoubt(consumer: string, eventIds: readonly string[]): Promis
 }
 
 /** Resolves every row, gives the last one a Japanese result, and saves the file as Shift-JIS. */
-function decidedInJapan(exported: string): Buffer {
+function resolveAsShiftJis(exported: string): Buffer {
   const [header = [], ...rows] = exported
     .replace("\ufeff", "")
     .trim()
@@ -37,12 +37,12 @@ function decidedInJapan(exported: string): Buffer {
 test("a Shift-JIS file is refused until its encoding is declared, and the preview shows its results", async () => {
   const eventIds = ["a", "b", "c", "d", "e", "f", "g"];
   await putInDoubt("refunds", eventIds);
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "in-doubt?consumer=refunds");
+  await visitor.signIn(testbed.server.apiKey, "in-doubt?consumer=refunds");
   const download = page.waitForEvent("download");
   await page.getByRole("button", { name: "Export all that match" }).click();
-  const buffer = decidedInJapan(await readFile(await (await download).path(), "utf8"));
+  const buffer = resolveAsShiftJis(await readFile(await (await download).path(), "utf8"));
 
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
   await page.getByLabel("CSV file").setInputFiles({ name: "decided.csv", mimeType: "text/csv", buffer });
@@ -55,12 +55,12 @@ test("a Shift-JIS file is refused until its encoding is declared, and the previe
   const samples = page.getByRole("table", { name: "Sample rows, read as shift_jis" });
   await samples.getByRole("row", { name: `8 resolve g ${refunded.text}` }).waitFor();
   expect(await samples.locator("tbody tr").count()).toBe(5);
-  await visitor.picture("file-encoding");
+  await visitor.screenshot("file-encoding");
   await apply.click();
   await page.getByText("7 resolved").waitFor();
-  const again = await world.api().claims.claim({ consumer: "refunds", eventId: "g", attemptId: crypto.randomUUID() });
+  const again = await testbed.api().claims.claim({ consumer: "refunds", eventId: "g", attemptId: crypto.randomUUID() });
   expect(new TextDecoder().decode(again.result?.result)).toBe(refunded.text);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a file above the limit is refused", async ({ onTestFinished }) => {
@@ -69,11 +69,11 @@ test("a file above the limit is refused", async ({ onTestFinished }) => {
   const path = join(dir, "large.csv");
   await writeFile(path, "");
   await truncate(path, 600 * 1024 * 1024);
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "in-doubt");
+  await visitor.signIn(testbed.server.apiKey, "in-doubt");
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
   await page.getByLabel("CSV file").setInputFiles(path);
   await page.getByText("larger than the limit of 256 MiB").waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

@@ -3,33 +3,33 @@ import { type Locator, type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { BulkAction } from "../../src/gen/warifu/v1/admin_pb";
 import { Outcome, State } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const change = { reason: "a test" };
 const record = { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode("a stored result") };
 const completed = (eventId: string) => ({ consumer: "orders", eventId, attemptId: crypto.randomUUID(), record });
 
-let world: World;
+let testbed: Testbed;
 let deployKey: { id: string; secret: string };
 
 // "bank" and "shop" have the event "order-1", with 520 tenants between them. In the audit log of "bank", the key
 // "deploy" declares a consumer before 4,500 other entries.
 beforeAll(async () => {
-  world = await newWorld();
-  const { platform, tenant: admin } = world.api(await world.platformKey());
+  testbed = await startTestbed();
+  const { platform, tenant: admin } = testbed.api(await testbed.platformKey());
   const keyOf = (tenant: string, note: string) =>
     admin.createKey({ tenant, note, scopes: ["claim", "read", "resolve", "admin:tenant"], change });
   await platform.createTenant({ name: "bank", change });
   for (let i = 0; i < 520; i++) await platform.createTenant({ name: `team-${i}`, change });
   const { tenant: shop } = await platform.createTenant({ name: "shop", note: "Owned by Retail", change });
-  await world.api((await keyOf("shop", "")).secret).claims.claim(completed("order-1"));
+  await testbed.api((await keyOf("shop", "")).secret).claims.claim(completed("order-1"));
   await platform.suspendTenant({ name: "shop", change: { ...change, expectedVersion: shop?.version ?? 0n } });
 
   const { key, secret } = await keyOf("bank", "deploy");
   deployKey = { id: key?.id ?? "", secret };
-  await world.api(secret).tenant.putConsumer({ name: "orders", change: { reason: "the first consumer" } });
-  const worker = world.api((await keyOf("bank", "worker")).secret);
+  await testbed.api(secret).tenant.putConsumer({ name: "orders", change: { reason: "the first consumer" } });
+  const worker = testbed.api((await keyOf("bank", "worker")).secret);
   await worker.tenant.putConsumer({ name: "mail", change: { reason: "the second consumer" } });
   await worker.claims.claim(completed("order-1"));
   for (let batch = 0; batch < 9; batch++) {
@@ -39,7 +39,7 @@ beforeAll(async () => {
   let pageToken = "";
   do pageToken = (await worker.admin.resolveClaims({ ...forget, pageToken })).nextPageToken;
   while (pageToken !== "");
-  return () => world.stop();
+  return () => testbed.stop();
 });
 
 const rows = (page: Page, table: string): Locator => page.getByRole("table", { name: table }).locator("tbody tr");
@@ -52,9 +52,9 @@ async function asOlderServer(page: Page, method: string, fields: readonly string
 }
 
 test("tenants are filtered by name, note and status, beyond the first page", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(await world.platformKey(), "tenants");
+  await visitor.signIn(await testbed.platformKey(), "tenants");
   await page.getByLabel("Search tenants").fill("retail");
   await page.keyboard.press("Enter");
   await page.getByText("1 of 523 tenants").waitFor();
@@ -69,15 +69,15 @@ test("tenants are filtered by name, note and status, beyond the first page", asy
   expect(await page.getByLabel("Search tenants").inputValue()).toBe("");
   await page.getByRole("button", { name: "Show more" }).click();
   expect(await rows(page, "Tenants").count()).toBe(400);
-  await mustBeReadable(visitor, "tenants?match=TEAM-51&status=active", "wide");
+  await expectAccessible(visitor, "tenants?match=TEAM-51&status=active", "wide");
   expect(await rows(page, "Tenants").count()).toBe(11);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a platform admin finds an event in any tenant, without its result", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(await world.platformKey());
+  await visitor.signIn(await testbed.platformKey());
   await visitor.findEvent("order-2");
   await page.getByText("No tenant has history for this event ID").waitFor();
   await visitor.findEvent("order-1");
@@ -90,14 +90,14 @@ test("a platform admin finds an event in any tenant, without its result", async 
   await page.keyboard.press("Escape");
   await page.getByRole("link", { name: "Search all tenants" }).click();
   await page.getByText("2 matches in all tenants").waitFor();
-  await mustBeReadable(visitor, "events?id=order-1", "wide");
-  await visitor.leave();
+  await expectAccessible(visitor, "events?id=order-1", "wide");
+  await visitor.expectNoErrorsAndClose();
 });
 
-test("a search of all tenants says when it is incomplete, or the server is too old", async () => {
-  const visitor = await Visitor.at(world);
+test("a search of all tenants warns when it is incomplete, or the server is too old", async () => {
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(await world.platformKey());
+  await visitor.signIn(await testbed.platformKey());
   // Each call searches the same tenants again, as if there were thousands.
   let calls = 0;
   await page.route("**/ExplainEvent", (route) => {
@@ -107,7 +107,7 @@ test("a search of all tenants says when it is incomplete, or the server is too o
   await visitor.findEvent("order-2");
   await page.getByText("The search is incomplete").waitFor();
   expect(calls).toBe(20);
-  await visitor.picture("search-incomplete");
+  await visitor.screenshot("search-incomplete");
   await page.unrouteAll();
   await page.getByRole("button", { name: "Continue searching" }).click();
   await page.getByText("No tenant has history for this event ID").waitFor();
@@ -115,16 +115,16 @@ test("a search of all tenants says when it is incomplete, or the server is too o
   await asOlderServer(page, "ExplainEvent", ["allTenants"]);
   await visitor.findEvent("order-1");
   await page.getByText("too old to search all tenants").waitFor();
-  expect(visitor.faults.splice(0)).toEqual([expect.stringContaining("status of 400")]);
-  await visitor.leave();
+  expect(visitor.errors.splice(0)).toEqual([expect.stringContaining("status of 400")]);
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a tenant's key finds an event only in its own tenant", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   await visitor.signIn(deployKey.secret, "events?id=order-1");
   await visitor.page.getByRole("region", { name: "orders" }).waitFor();
   expect(await visitor.page.getByRole("main").textContent()).not.toMatch(/shop|all tenants/);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 async function exportedReasons(page: Page): Promise<string[]> {
@@ -135,7 +135,7 @@ async function exportedReasons(page: Page): Promise<string[]> {
 }
 
 test("the audit log and its export are filtered by action and actor, beyond the first page", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await visitor.signIn(deployKey.secret, "audit");
   await page.getByText("200 entries loaded so far").waitFor();
@@ -152,12 +152,12 @@ test("the audit log and its export are filtered by action and actor, beyond the 
   await page.getByText("1 entry", { exact: true }).waitFor();
   expect(await rows(page, "Audit log").textContent()).toContain("the first consumer");
   expect(await exportedReasons(page)).toEqual(["the first consumer"]);
-  await mustBeReadable(visitor, "audit?action=consumer.", "wide");
-  await visitor.leave();
+  await expectAccessible(visitor, "audit?action=consumer.", "wide");
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("the audit log is filtered although an older server ignores the filter", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await asOlderServer(page, "ListAudit", ["action", "actor"]);
   // An older server does not report what it scanned, either.
@@ -172,5 +172,5 @@ test("the audit log is filtered although an older server ignores the filter", as
   await visitor.signIn(deployKey.secret, `audit?action=consumer.&actor=${deployKey.id.slice(2, 12).toUpperCase()}`);
   await page.getByText("1 entry", { exact: true }).waitFor();
   expect(await exportedReasons(page)).toEqual(["the first consumer"]);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

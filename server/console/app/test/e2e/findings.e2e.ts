@@ -1,44 +1,45 @@
 import { beforeAll, expect, test } from "vitest";
 import { FindingState } from "../../src/gen/warifu/v1/admin_pb";
 import { Evidence, OnLeaseLoss, Outcome } from "../../src/gen/warifu/v1/claim_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  return () => world.stop();
+  testbed = await startTestbed();
+  return () => testbed.stop();
 });
 
 const slow = { timeout: 60_000 };
 
 /** Lets a lease expire under HOLD, and returns a function that completes its claim late. */
 async function loseLease(eventId: string): Promise<() => Promise<unknown>> {
-  const { claims } = world.api();
+  const { claims } = testbed.api();
   const key = { consumer: "charges", eventId, attemptId: crypto.randomUUID() };
   const { grant } = await claims.claim({ ...key, lease: { seconds: 1n } });
   return () => claims.complete({ ...key, fence: grant?.fence ?? 0n, completion: { outcome: Outcome.SUCCEEDED } });
 }
 
 async function awaitCount(count: number): Promise<void> {
-  const details = async (): Promise<string | undefined> => (await world.api().tenant.listFindings({ kind: "in_doubt" })).findings[0]?.details;
+  const details = async (): Promise<string | undefined> =>
+    (await testbed.api().tenant.listFindings({ kind: "in_doubt" })).findings[0]?.details;
   await expect.poll(details, slow).toMatch(new RegExp(`"count": ?${count}\\b`));
 }
 
 test("an in-doubt finding can be assigned but not resolved, and closes with its last claim", async () => {
-  const { tenant, claims } = world.api();
+  const { tenant, claims } = testbed.api();
   await tenant.putConsumer({ name: "charges", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   const completions = [await loseLease("a")];
   const ranAt = { seconds: BigInt(Math.floor(Date.now() / 1000)) };
   await claims.reconcile({ items: [{ consumer: "mail", eventId: "m", attemptId: crypto.randomUUID(), evidence: Evidence.MAY_HAVE_RUN, ranAt }] });
   await awaitCount(1);
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "findings");
+  await visitor.signIn(testbed.server.apiKey, "findings");
   const row = page.getByRole("row").filter({ hasText: "charges" });
   await row.getByText("1 claim is in doubt").waitFor();
   expect(await row.getByRole("button", { name: "Resolve…" }).count()).toBe(0);
   expect(await row.getByRole("checkbox").count()).toBe(0);
-  await visitor.picture("finding-in-doubt");
+  await visitor.screenshot("finding-in-doubt");
 
   await page.getByRole("button", { name: "Resolve all that match…" }).click();
   await page.getByText("Resolve 1 finding").waitFor();
@@ -65,5 +66,5 @@ test("an in-doubt finding can be assigned but not resolved, and closes with its 
   await page.goto(`${visitor.base}findings?show=resolved`);
   await row.getByText("This finding reopens").waitFor();
   expect(await row.getByRole("button", { name: "Reopen…" }).count()).toBe(0);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

@@ -1,8 +1,8 @@
 import { type Page } from "playwright-core";
 import { beforeAll, describe, expect, test } from "vitest";
 import { Decision, OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
-import { change, resolveReason, sendStories, type Story, traceId } from "./stories";
-import { newWorld, Visitor, type World } from "./world";
+import { change, resolveReason, sendScenarios, type Scenario, traceId } from "./scenarios";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 /** The text of a consumer's card, and of each entry in its timeline, with whitespace collapsed. */
 async function read(page: Page, consumer: string, eventId: string): Promise<{ card: string; entries: string[] }> {
@@ -18,24 +18,24 @@ describe.each([
   { name: "two servers on PostgreSQL", options: { postgres: true, servers: 2 } },
   { name: "the embedded store", options: {} },
 ])("after a restart of $name", ({ options }) => {
-  const target = (story: Story): { consumer: string; eventId: string } => ({
-    consumer: story === "resolved" ? "payments" : "orders",
-    eventId: `order-${story}`,
+  const target = (scenario: Scenario): { consumer: string; eventId: string } => ({
+    consumer: scenario === "resolved" ? "payments" : "orders",
+    eventId: `order-${scenario}`,
   });
-  let world: World;
+  let testbed: Testbed;
   beforeAll(async () => {
-    world = await newWorld(options);
-    return () => world.stop();
+    testbed = await startTestbed(options);
+    return () => testbed.stop();
   });
 
-  test("every server tells each event's story without a click, and counts what was sent", async () => {
-    const sent = await sendStories(world, target);
-    await world.restart();
+  test("every server shows each event's full history without a click, and counts what was sent", async () => {
+    const sent = await sendScenarios(testbed, target);
+    await testbed.restart();
     const key = `API key checkout ${sent.workerKeyId}`;
     const succeeded = inOrder("Attempt 1 Succeeded", key, "worker-1", traceId);
     const expired = inOrder("Attempt 1 Lease expired", key, "worker-1");
     const resolved = inOrder("Resolved as completed", "on-call", sent.operatorKeyId, resolveReason);
-    const stories: [Story, summary: RegExp, entries: unknown[]][] = [
+    const stories: [Scenario, summary: RegExp, entries: unknown[]][] = [
       ["duplicate", /Attempt 1 completed.*3 deliveries/, [succeeded, inOrder("3 deliveries suppressed DUPLICATE", key)]],
       ["mismatch", /rejected as MISMATCH/, [succeeded, inOrder("1 delivery rejected MISMATCH", key, "worker-2")]],
       ["too-old", /rejected as TOO_OLD/, [inOrder("1 delivery rejected TOO_OLD", key, "worker-2", "Event time")]],
@@ -49,46 +49,48 @@ describe.each([
       Duplicates: total(Decision.DUPLICATE),
       Problems: total(Decision.MISMATCH, Decision.TOO_OLD),
     };
-    for (const { url } of world.servers) {
-      const visitor = await Visitor.at(world, `${url}/console/`);
+    for (const { url } of testbed.servers) {
+      const visitor = await Visitor.at(testbed, `${url}/console/`);
       const { page } = visitor;
-      await visitor.signIn(world.server.apiKey);
+      await visitor.signIn(testbed.server.apiKey);
       for (const [name, want] of Object.entries(tiles)) {
         const value = page.getByRole("group", { name, exact: true }).getByTestId("value");
         await expect.poll(() => value.textContent(), { message: name }).toBe(String(want));
       }
       await page.getByRole("table", { name: "Recent problems" }).getByRole("link", { name: "order-mismatch" }).click();
       expect((await read(page, "orders", "order-mismatch")).entries).toHaveLength(2);
-      for (const [story, summary, want] of stories) {
-        const { consumer, eventId } = target(story);
+      for (const [scenario, summary, want] of stories) {
+        const { consumer, eventId } = target(scenario);
         await visitor.findEvent(eventId);
         const { card, entries } = await read(page, consumer, eventId);
-        expect(card, story).toMatch(summary);
-        expect(entries, story).toEqual(want);
-        await visitor.picture(`event-${story}`);
+        expect(card, scenario).toMatch(summary);
+        expect(entries, scenario).toEqual(want);
+        await visitor.screenshot(`event-${scenario}`);
       }
-      await visitor.leave();
+      await visitor.expectNoErrorsAndClose();
     }
   });
 });
 
 describe("the event page", () => {
-  let world: World;
+  let testbed: Testbed;
   beforeAll(async () => {
-    world = await newWorld();
-    return () => world.stop();
+    testbed = await startTestbed();
+    return () => testbed.stop();
   });
   const claim = (consumer: string, eventId: string, worker = "", key?: string, seconds = 600n): Promise<unknown> =>
-    world.api(key).claims.claim({ consumer, eventId, historyWorker: worker, attemptId: crypto.randomUUID(), lease: { seconds } });
+    testbed.api(key).claims.claim({
+      consumer, eventId, historyWorker: worker, attemptId: crypto.randomUUID(), lease: { seconds },
+    });
 
   test("keeps IDs intact through the search box, the claims filter and a reload, and shows names as text", async () => {
     const markup = "<img src=x onerror=alert(1)>";
     const ids = ["007", "1e3", "true", '{"a": [1]}', '"quoted"', " a+b %20&id=c#d ", "urn:order:1", "../é/注文?", markup];
-    const { secret } = await world.api().tenant.createKey({ scopes: ["claim"], note: markup, change: change() });
+    const { secret } = await testbed.api().tenant.createKey({ scopes: ["claim"], note: markup, change: change() });
     for (const id of ids) await claim("odd", id, `${markup}\u202e`, secret);
-    const visitor = await Visitor.at(world);
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey, "claims");
+    await visitor.signIn(testbed.server.apiKey, "claims");
     for (const id of ids) {
       await visitor.findEvent(id);
       const { entries } = await read(page, "odd", id);
@@ -110,16 +112,16 @@ describe("the event page", () => {
     await page.keyboard.press("Enter");
     await page.getByRole("link", { name: "Search without it" }).click();
     await read(page, "odd", "007");
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
   test("resolves a claim and adds the action to its timeline", async () => {
-    const { tenant, claims } = world.api();
+    const { tenant, claims } = testbed.api();
     await tenant.putConsumer({ name: "bank", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: change() });
     await claim("bank", "transfer-1", "", undefined, 1n);
-    const visitor = await Visitor.at(world);
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey);
+    await visitor.signIn(testbed.server.apiKey);
     const state = async (): Promise<unknown> => (await claims.lookup({ consumer: "bank", eventId: "transfer-1" })).record?.state;
     await expect.poll(state).toBe(State.IN_DOUBT);
     await visitor.findEvent("transfer-1");
@@ -128,20 +130,20 @@ describe("the event page", () => {
     await page.getByRole("button", { name: "Allow retry", exact: true }).click();
     await page.getByRole("listitem").filter({ hasText: /Released for retry.*no payment was made/ }).waitFor();
     expect(await state()).toBe(State.RELEASED);
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
   test("finds unfinished claims by their reference, and resolves only the chosen one", async () => {
-    const { tenant, claims } = world.api();
+    const { tenant, claims } = testbed.api();
     await tenant.putConsumer({ name: "api", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: change() });
     const request = { consumer: "api", attemptId: crypto.randomUUID(), historyReference: "customer-key-4711", lease: { seconds: 1n } };
     const state = async (eventId: string): Promise<unknown> => (await claims.lookup({ consumer: "api", eventId })).record?.state;
     const [payment, refund] = [`http/v1/${"a1".repeat(32)}`, `http/v1/${"b2".repeat(32)}`];
     await claims.claim({ ...request, eventId: payment, historyOperation: "POST /payments" });
     await claims.claim({ ...request, eventId: refund, historyOperation: "POST /<b>\u202e" });
-    const visitor = await Visitor.at(world);
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey, "claims");
+    await visitor.signIn(testbed.server.apiKey, "claims");
     await page.getByRole("row").filter({ hasText: "POST /payments · customer-key-4711" }).waitFor();
     await expect.poll(() => state(refund)).toBe(State.IN_DOUBT);
     await visitor.findEvent(request.historyReference);
@@ -153,12 +155,12 @@ describe("the event page", () => {
     expect([await state(payment), await state(refund)]).toEqual([State.IN_DOUBT, State.RELEASED]);
     await card.getByRole("button", { name: "Claim details" }).click();
     await page.getByRole("dialog").getByText(request.historyReference).waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
   test("shows a key only its own tenant and consumers, and lets a platform key choose among the tenants", async () => {
-    const platformKey = await world.platformKey();
-    const { platform, tenant } = world.api(platformKey);
+    const platformKey = await testbed.platformKey();
+    const { platform, tenant } = testbed.api(platformKey);
     await platform.createTenant({ name: "acme", change: change() });
     const keyOf = async (name: string, consumerPrefix: string): Promise<string> =>
       (await tenant.createKey({ tenant: name, scopes: ["claim", "read"], consumerPrefix, change: change() })).secret;
@@ -168,7 +170,7 @@ describe("the event page", () => {
     await claim("other", "shared", "acme-other", acme);
     const workersOf = async (page: Page): Promise<unknown> => (await page.getByRole("main").innerText()).match(/(dev|acme)-\w+/g);
 
-    const visitor = await Visitor.at(world);
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
     const cases = [
       // A tenant's key cannot select another tenant through the URL.
@@ -186,13 +188,13 @@ describe("the event page", () => {
     await expect.poll(() => workersOf(page)).toEqual(["acme-other"]);
     await visitor.findEvent("007");
     await page.getByText("No history for this event ID").waitFor();
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  test("a key like the bootstrap key, without the read scope, meets no error", async () => {
-    const { tenant } = world.api(await world.platformKey());
+  test("a key without the read scope, like the bootstrap key, gets no error", async () => {
+    const { tenant } = testbed.api(await testbed.platformKey());
     const { secret } = await tenant.createKey({ scopes: ["admin:platform", "admin:tenant"], change: change() });
-    const visitor = await Visitor.at(world);
+    const visitor = await Visitor.at(testbed);
     const { page } = visitor;
     const denied: string[] = [];
     page.on("response", (response) => response.status() === 403 && denied.push(response.url()));
@@ -202,6 +204,6 @@ describe("the event page", () => {
     await visitor.findEvent("007");
     await page.getByText("Your API key cannot read events").waitFor();
     expect(denied).toEqual([]);
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 });

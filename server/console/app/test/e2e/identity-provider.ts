@@ -56,7 +56,7 @@ export async function startIdentityProvider(people: People): Promise<IdentityPro
         );
     }
   });
-  // Another site than the console's: cookies have to come back from one.
+  // A different site from the console's, because cookies must survive a cross-site redirect.
   url = `http://localhost:${await listen(server, "localhost")}`;
   return configure(url, () => Promise.resolve(void server.close()));
 }

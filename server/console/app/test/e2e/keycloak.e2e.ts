@@ -1,34 +1,34 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ageSessions, configure, type IdentityProvider } from "./identity-provider";
 import { startKeycloak, type Keycloak } from "./keycloak";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const change = { reason: "a test" };
 let keycloak: Keycloak;
 let provider: IdentityProvider;
-let world: World;
+let testbed: Testbed;
 let groupId: string;
 
 // The realm has Keycloak's defaults and the manual's recipe. It also accepts each refresh token only once.
 beforeAll(async () => {
-  [keycloak, world] = await Promise.all([startKeycloak(), newWorld({ postgres: true, servers: 2 })]);
+  [keycloak, testbed] = await Promise.all([startKeycloak(), startTestbed({ postgres: true, servers: 2 })]);
   provider = await configure(`${keycloak.url}/realms/corp`, keycloak.stop);
   const config = { "claim.name": "groups", "full.path": "false", "id.token.claim": "true" };
   await keycloak.admin("POST", "", { realm: "corp", enabled: true, revokeRefreshToken: true });
   await keycloak.admin("POST", "/corp/clients", {
     clientId: "warifu",
     secret: "s3cret",
-    redirectUris: [`${world.server.url}/console/oidc/callback`],
+    redirectUris: [`${testbed.server.url}/console/oidc/callback`],
     protocolMappers: [{ name: "groups", protocol: "openid-connect", protocolMapper: "oidc-group-membership-mapper", config }],
   });
   groupId = await keycloak.admin("POST", "/corp/groups", { name: "shop-leads" });
-  await world.restart(provider.args(world.server.url));
-  const { groups } = world.api(await world.platformKey());
+  await testbed.restart(provider.args(testbed.server.url));
+  const { groups } = testbed.api(await testbed.platformKey());
   await groups.putGroupBinding({ tenant: "dev", group: "shop-leads", scopes: ["read", "admin:tenant"], change });
 });
 
 afterAll(async () => {
-  await world.stop();
+  await testbed.stop();
   await provider.stop();
 });
 
@@ -43,7 +43,7 @@ async function signInAsNew(username: string, groups = ["shop-leads"]): Promise<{
     lastName: "B",
     credentials: [{ type: "password", value: "password" }],
   });
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await page.goto(`${visitor.base}consumers?tenant=dev`);
   await page.getByRole("link", { name: "Sign in with SSO" }).click();
@@ -57,13 +57,13 @@ async function signInAsNew(username: string, groups = ["shop-leads"]): Promise<{
 /** Returns the status of the visitor's session on each server, asked several times at once. */
 async function sessionStatuses(visitor: Visitor): Promise<number[]> {
   const cookie = (await visitor.context.cookies()).map((c) => `${c.name}=${c.value}`).join("; ");
-  const urls = [...world.servers, ...world.servers, ...world.servers].map((s) => `${s.url}/console/session`);
+  const urls = [...testbed.servers, ...testbed.servers, ...testbed.servers].map((s) => `${s.url}/console/session`);
   const responses = await Promise.all(urls.map((url) => fetch(url, { headers: { cookie } })));
   return [...new Set(responses.map((r) => r.status))];
 }
 
 async function minutesSinceCheck(username: string): Promise<number> {
-  const { sessions } = await world.api().sessions.listSessions({ search: username });
+  const { sessions } = await testbed.api().sessions.listSessions({ search: username });
   return Math.round((Date.now() / 1000 - Number(sessions[0]?.checkedAt?.seconds)) / 60);
 }
 
@@ -89,7 +89,7 @@ test("a user without a group is told that the provider reported none", async () 
 test("a member stays signed in through checks on two servers", async () => {
   const { visitor } = await signInAsNew("bob");
   for (let round = 0; round < 3; round++) {
-    await ageSessions(world.store, 60);
+    await ageSessions(testbed.store, 60);
     await expect
       .poll(async () => [await sessionStatuses(visitor), (await minutesSinceCheck("bob")) < 15])
       .toSatisfy(([statuses, checked]: [number[], boolean]) => checked || statuses.some((status) => status !== 200));
@@ -107,7 +107,7 @@ test.each([
   const { visitor, id } = await signInAsNew(what.replaceAll(" ", "-").toLowerCase());
   await visitor.page.getByRole("banner").waitFor();
   await keycloak.admin(method, `/corp/users/${id}${path()}`, body);
-  await ageSessions(world.store, 5);
+  await ageSessions(testbed.store, 5);
   await expect.poll(() => sessionStatuses(visitor)).toEqual([401]);
   await visitor.page.reload();
   await visitor.page.getByRole("link", { name: "Sign in with SSO" }).waitFor();
@@ -116,7 +116,7 @@ test.each([
 
 test("sign-on works if the realm has a groups scope that the client may not request", async () => {
   await keycloak.admin("POST", "/corp/client-scopes", { name: "groups", protocol: "openid-connect" });
-  await world.restart(provider.args(world.server.url)); // servers keep the discovery document
+  await testbed.restart(provider.args(testbed.server.url)); // servers keep the discovery document
   const { visitor } = await signInAsNew("carl");
   await visitor.page.getByRole("heading", { name: "Consumers" }).waitFor();
   await visitor.context.close();

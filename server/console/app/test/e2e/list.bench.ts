@@ -4,7 +4,7 @@ import process from "node:process";
 import { type Page } from "playwright-core";
 import { onTestFinished, test } from "vitest";
 import { eventId, loadClaims, openList, seedClaims, waitTimeoutMs } from "./list";
-import { newWorld } from "./world";
+import { startTestbed } from "./testbed";
 
 const [small, large] = [1000, 100_000];
 const pairs = 5;
@@ -71,10 +71,10 @@ function summary(values: readonly number[], digits: number): string {
 }
 
 async function listOf(count: number): Promise<Page> {
-  const world = await newWorld();
-  onTestFinished(() => world.stop());
-  await seedClaims(world, count);
-  return (await openList(world)).visitor.page;
+  const testbed = await startTestbed();
+  onTestFinished(() => testbed.stop());
+  await seedClaims(testbed, count);
+  return (await openList(testbed)).visitor.page;
 }
 
 test("the list of claims at two sizes", async () => {

@@ -3,20 +3,20 @@
 import { beforeAll, expect, test } from "vitest";
 import { soak } from "../../../../../sdk/typescript/test/soak";
 import { eventId, loadClaims, openList, pageSize, seedClaims } from "./list";
-import { newWorld, type World } from "./world";
+import { startTestbed, type Testbed } from "./testbed";
 
 const total = soak(4000, 100_000);
 const rowSelector = "[data-claims] [role=row][aria-selected]";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  await seedClaims(world, total);
-  return () => world.stop();
+  testbed = await startTestbed();
+  await seedClaims(testbed, total);
+  return () => testbed.stop();
 });
 
 test("selecting and opening a claim does not reload the list", async () => {
-  const { visitor, requests } = await openList(world);
+  const { visitor, requests } = await openList(testbed);
   const { page } = visitor;
   await page.getByText(eventId(3), { exact: true }).click();
   await page.getByText("The next claim returns IN_PROGRESS").waitFor();
@@ -25,11 +25,11 @@ test("selecting and opening a claim does not reload the list", async () => {
   await page.locator("[data-claims]").press("j");
   await page.getByRole("row", { name: eventId(4), selected: true }).waitFor();
   expect(requests()).toBe(1);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a search finds a claim that is not loaded with one request", async () => {
-  const { visitor, requests } = await openList(world);
+  const { visitor, requests } = await openList(testbed);
   const { page } = visitor;
   const wanted = eventId(total - 1);
   await page.getByLabel("Search", { exact: true }).fill(`consumer:many id:${wanted}`);
@@ -37,11 +37,11 @@ test("a search finds a claim that is not loaded with one request", async () => {
   await page.getByRole("row", { name: wanted }).waitFor();
   expect(await page.locator(rowSelector).count()).toBe(1);
   expect(requests()).toBe(2);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test(`scrolling through ${total} claims requests each page once and renders only the visible rows`, async () => {
-  const { visitor, requests } = await openList(world);
+  const { visitor, requests } = await openList(testbed);
   const { page } = visitor;
   const rendered = page.locator(rowSelector);
   const renderedMax = 50; // the viewport and the overscan
@@ -52,11 +52,11 @@ test(`scrolling through ${total} claims requests each page once and renders only
   await page.getByText(eventId(total - 1), { exact: true }).waitFor();
   expect(await rendered.count()).toBeLessThan(renderedMax);
   expect(requests()).toBe(total / pageSize);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("loading the next page does not scroll back to the selected row", async () => {
-  const { visitor } = await openList(world);
+  const { visitor } = await openList(testbed);
   const list = visitor.page.locator("[data-claims]");
   await list.press("j");
   await list.locator("[aria-selected=true]").waitFor();
@@ -66,5 +66,5 @@ test("loading the next page does not scroll back to the selected row", async () 
     return frame.scrollTop;
   });
   expect(top).toBeGreaterThan(1000);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

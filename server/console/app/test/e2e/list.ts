@@ -1,6 +1,6 @@
 import { type Page } from "playwright-core";
 import { hangTimeoutMs } from "../../../../../sdk/typescript/test/time";
-import { Visitor, type World } from "./world";
+import { Visitor, type Testbed } from "./testbed";
 
 /** The number of claims that the console requests at a time. */
 export const pageSize = 200;
@@ -10,8 +10,8 @@ export const waitTimeoutMs = hangTimeoutMs;
 export const eventId = (index: number): string => `event-${String(index).padStart(6, "0")}`;
 
 /** Stores `count` claims in progress for the consumer "many". The count is a multiple of `pageSize`. */
-export async function seedClaims(world: World, count: number): Promise<void> {
-  const { claims } = world.api();
+export async function seedClaims(testbed: Testbed, count: number): Promise<void> {
+  const { claims } = testbed.api();
   for (let from = 0; from < count; from += pageSize) {
     const items = Array.from({ length: pageSize }, (_, i) => ({
       consumer: "many",
@@ -24,15 +24,15 @@ export async function seedClaims(world: World, count: number): Promise<void> {
 }
 
 /** Opens the list with auto-refresh off. `requests` counts the ListClaims calls so far. */
-export async function openList(world: World): Promise<{ visitor: Visitor; requests: () => number }> {
-  const visitor = await Visitor.at(world);
+export async function openList(testbed: Testbed): Promise<{ visitor: Visitor; requests: () => number }> {
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   let requests = 0;
   page.on("request", (request) => {
     if (request.url().endsWith("/ListClaims")) requests++;
   });
   await page.addInitScript(() => localStorage.setItem("warifu-refresh", "0"));
-  await visitor.signIn(world.server.apiKey, "claims");
+  await visitor.signIn(testbed.server.apiKey, "claims");
   await page.getByText(eventId(0), { exact: true }).waitFor();
   return { visitor, requests: () => requests };
 }

@@ -3,20 +3,20 @@ import { type Locator, type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { waitUntil } from "../../../../../sdk/typescript/test/time";
 import { Outcome } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const markup = "<img src=x onerror=alert(1)>";
 const change = (): { reason: string; changeId: string } => ({ reason: "a test", changeId: crypto.randomUUID() });
 
-let world: World;
+let testbed: Testbed;
 /** It has the scopes of `warifu keys bootstrap`, which do not include read. */
 let bootstrapKey: string;
 
 // Sends 7 claims: 3 granted, 3 duplicates and a mismatch.
 beforeAll(async () => {
-  world = await newWorld();
-  const { claims, tenant } = world.api();
+  testbed = await startTestbed();
+  const { claims, tenant } = testbed.api();
   await tenant.putConsumer({ name: "inventory", policy: {}, change: change() });
   const send = async (consumer: string, eventId: string, content = 1): Promise<void> => {
     const attempt = { consumer, eventId, attemptId: crypto.randomUUID() };
@@ -29,14 +29,14 @@ beforeAll(async () => {
   await send("inventory", markup, 2);
   await send("inventroy", "order-2");
 
-  const { platform, tenant: keys, activity } = world.api(await world.platformKey());
+  const { platform, tenant: keys, activity } = testbed.api(await testbed.platformKey());
   await platform.createTenant({ name: "idle", change: change() });
   const scopes = ["admin:platform", "admin:tenant"];
   bootstrapKey = (await keys.createKey({ scopes, change: change() })).secret;
   // The server stores its counts every few seconds.
   const stored = async (): Promise<bigint> => (await activity.getTraffic({})).totals.reduce((sum, t) => sum + t.count, 0n);
   await waitUntil(async () => (await stored()) >= 7n, 250);
-  return () => world.stop();
+  return () => testbed.stop();
 });
 
 const tile = (page: Page, name: string): Promise<string | null> =>
@@ -46,9 +46,9 @@ const row = (page: Page, table: string, text: string): Locator =>
   page.getByRole("table", { name: table, exact: true }).getByRole("row").filter({ hasText: text });
 
 test("a tenant's overview shows its traffic, a mistyped consumer and its problems", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey);
+  await visitor.signIn(testbed.server.apiKey);
   const totals = await Promise.all(["Claims", "Granted", "Duplicates", "Problems"].map((name) => tile(page, name)));
   expect(totals).toEqual(["7", "3", "3", "1"]);
   expect(await row(page, "Consumers", "Undeclared").getByRole("link").allTextContents()).toEqual(["inventroy"]);
@@ -68,11 +68,11 @@ test("a tenant's overview shows its traffic, a mistyped consumer and its problem
   expect(await problem.textContent()).toContain(`${markup}inventory · ${markup}`);
   await problem.getByRole("link").click();
   await page.waitForURL((url) => url.pathname.endsWith("/events") && url.searchParams.get("id") === markup);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("the bootstrap key's first page has no error, and exports monthly usage", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   const failures: string[] = [];
   page.on("response", (response) => {
@@ -95,18 +95,18 @@ test("the bootstrap key's first page has no error, and exports monthly usage", a
   await row(page, "Consumers", "inventroy").waitFor();
   expect(await page.getByRole("alert").count()).toBe(0);
   expect(failures).toEqual([]);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("an open restore mark shows a banner, and the pages stay accessible with it", async () => {
-  await world.api(bootstrapKey).platform.markRestored({ change: change() });
-  const visitor = await Visitor.at(world);
+  await testbed.api(bootstrapKey).platform.markRestored({ change: change() });
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
-  await visitor.signIn(await world.platformKey());
+  await visitor.signIn(await testbed.platformKey());
   await page.getByRole("alert", { name: "Restore not yet accepted" }).waitFor();
   for (const width of [1280, 390]) {
     await page.setViewportSize({ width, height: 800 });
-    for (const view of ["overview", "overview?tenant=dev"]) await mustBeReadable(visitor, view, `restore-${width}`);
+    for (const view of ["overview", "overview?tenant=dev"]) await expectAccessible(visitor, view, `restore-${width}`);
   }
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

@@ -2,13 +2,13 @@ import { type Locator, type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { fields } from "../../src/consumers/policy-draft";
 import { Outcome } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  const { tenant, claims } = world.api();
+  testbed = await startTestbed();
+  const { tenant, claims } = testbed.api();
   const change = { reason: "a test" };
   await tenant.putConsumer({ name: "plain", change });
   await tenant.putConsumer({ name: "spelled-out", policy: { leaseMax: { seconds: 86_400n }, resultBytesMax: 262_144 }, change });
@@ -16,18 +16,18 @@ beforeAll(async () => {
   for (let i = 0; i < 2; i++) {
     await claims.claim({ consumer: "plain", eventId: "e", attemptId: crypto.randomUUID(), record: { outcome: Outcome.SUCCEEDED } });
   }
-  return () => world.stop();
+  return () => testbed.stop();
 });
 
 async function openPolicy(consumer: string): Promise<Visitor> {
-  const visitor = await Visitor.at(world, undefined, { width: 1280, height: 1400 });
-  await visitor.signIn(world.server.apiKey);
+  const visitor = await Visitor.at(testbed, undefined, { width: 1280, height: 1400 });
+  await visitor.signIn(testbed.server.apiKey);
   await visitor.page.goto(`${visitor.base}consumers?name=${consumer}`);
   return visitor;
 }
 
-const fold = (page: Page): Locator => page.getByRole("button", { name: "Advanced settings" });
-const isOpen = async (page: Page): Promise<boolean> => (await fold(page).getAttribute("aria-expanded")) === "true";
+const advancedToggle = (page: Page): Locator => page.getByRole("button", { name: "Advanced settings" });
+const isOpen = async (page: Page): Promise<boolean> => (await advancedToggle(page).getAttribute("aria-expanded")) === "true";
 
 async function preview(page: Page): Promise<void> {
   await page.getByRole("button", { name: "Review changes…" }).click();
@@ -37,12 +37,12 @@ async function preview(page: Page): Promise<void> {
 
 test("a screen reader gets a name and a description for each setting", async () => {
   const visitor = await openPolicy("sliding");
-  await mustBeReadable(visitor, "consumers?name=sliding", "wide");
+  await expectAccessible(visitor, "consumers?name=sliding", "wide");
   const session = await visitor.context.newCDPSession(visitor.page);
   const { nodes } = await session.send("Accessibility.getFullAXTree");
   const described = nodes.filter((node) => String(node.description?.value ?? "").length > 30).map((node) => String(node.name?.value));
   expect(described).toEqual(expect.arrayContaining(Object.values(fields).map(([label]) => label)));
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test.for([
@@ -53,36 +53,36 @@ test.for([
   const visitor = await openPolicy(consumer);
   expect(await isOpen(visitor.page)).toBe(open);
   expect(await visitor.page.getByLabel("Maximum lease").count()).toBe(open ? 1 : 0);
-  await visitor.picture(`policy-${consumer}`);
-  await visitor.leave();
+  await visitor.screenshot(`policy-${consumer}`);
+  await visitor.expectNoErrorsAndClose();
 });
 
-test("an error in a rare setting is never folded away", async () => {
+test("an error in an advanced setting is never hidden in the collapsed section", async () => {
   const visitor = await openPolicy("plain");
   const { page } = visitor;
-  await fold(page).click();
+  await advancedToggle(page).click();
   await page.getByLabel("Maximum lease").fill("soon");
-  await fold(page).click({ force: true });
+  await advancedToggle(page).click({ force: true });
   expect(await isOpen(page)).toBe(true);
   await page.getByLabel("Maximum lease").fill("");
   expect(await isOpen(page)).toBe(true);
-  await fold(page).click();
+  await advancedToggle(page).click();
 
   await page.getByLabel("Default lease").fill("2d");
   await preview(page);
   await page.getByText("default lease 2d is not within 1s-1d").waitFor();
   await page.getByRole("button", { name: "Cancel" }).click();
-  expect(visitor.faults.splice(0)).toEqual([expect.stringContaining("status of 400")]);
+  expect(visitor.errors.splice(0)).toEqual([expect.stringContaining("status of 400")]);
   expect(await isOpen(page)).toBe(true);
-  await fold(page).click();
+  await advancedToggle(page).click();
 
   for (const [name, option] of [["On lease expiry", "HOLD"], ["On outage", "FAIL_OPEN"]] as const) {
     await page.getByRole("combobox", { name }).click();
     await page.getByRole("option", { name: option }).click();
   }
   await page.getByText("Turn this on, or choose").waitFor();
-  await visitor.picture("policy-conflict");
-  await visitor.leave();
+  await visitor.screenshot("policy-conflict");
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("the preview spells out durations and counts", async () => {
@@ -93,6 +93,6 @@ test("the preview spells out durations and counts", async () => {
   const impact = await page.getByRole("alert").filter({ hasText: "Impact on stored claims" }).textContent();
   expect(impact).toContain("from 2d to 14d");
   expect(impact).toMatch(/Of 1 redelivery observed .* window of 7d/);
-  await visitor.picture("policy-preview");
-  await visitor.leave();
+  await visitor.screenshot("policy-preview");
+  await visitor.expectNoErrorsAndClose();
 });

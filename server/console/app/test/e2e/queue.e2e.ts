@@ -2,26 +2,26 @@ import { type Locator, type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { waitUntil } from "../../../../../sdk/typescript/test/time";
 import { OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const change = { reason: "a test" };
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld();
-  return () => world.stop();
+  testbed = await startTestbed();
+  return () => testbed.stop();
 });
 
 /** Creates a tenant and puts the batches of events in doubt, one after another. Returns the tenant's key. */
 async function tenantInDoubt(tenant: string, batches: readonly (readonly string[])[]): Promise<string> {
-  const api = world.api(await world.platformKey());
+  const api = testbed.api(await testbed.platformKey());
   await api.platform.createTenant({ name: tenant, change });
   await api.tenant.putConsumer({ tenant, name: "pay", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change });
   const { secret } = await api.tenant.createKey({ tenant, scopes: ["claim", "read", "resolve"], change });
   for (const batch of batches) {
     const items = batch.map((eventId) => ({ consumer: "pay", eventId, attemptId: crypto.randomUUID(), lease: { seconds: 1n } }));
-    await world.api(secret).claims.batchClaim({ items });
+    await testbed.api(secret).claims.batchClaim({ items });
     const last = { tenant, consumer: "pay", eventIdPrefix: batch.at(-1) ?? "", states: [State.IN_DOUBT] };
     await waitUntil(async () => (await api.admin.listClaims(last)).claims.length > 0, 100);
   }
@@ -31,7 +31,7 @@ async function tenantInDoubt(tenant: string, batches: readonly (readonly string[
 
 /** Auto-refresh is paused, so a page that does not follow a change by itself stays wrong. */
 async function withoutAutoRefresh(key: string, path: string): Promise<Visitor> {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   await visitor.page.addInitScript(() => localStorage.setItem("warifu-refresh", "0"));
   await visitor.signIn(key, path);
   return visitor;
@@ -91,12 +91,12 @@ test("a resolved claim leaves the list at once, after each kind of action", asyn
   await page.getByRole("button", { name: "Retry all that match…" }).click();
   await submit(page, "Retry all");
   await listed([]);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("the counts across tenants follow a resolved claim at once", async () => {
   await tenantInDoubt("counts", [["e1", "e2"]]);
-  const visitor = await withoutAutoRefresh(await world.platformKey(), "overview");
+  const visitor = await withoutAutoRefresh(await testbed.platformKey(), "overview");
   const { page } = visitor;
   const row = (table: string): Locator => page.getByRole("table", { name: table }).getByRole("row").filter({ hasText: "counts" });
   await row("Usage by tenant").getByRole("link", { name: "2", exact: true }).click();
@@ -110,7 +110,7 @@ test("the counts across tenants follow a resolved claim at once", async () => {
   await page.evaluate(() => history.go(-2));
   await page.getByText(/in doubt and .* stored in all/).waitFor();
   expect(await row("Tenants with claims in doubt").count()).toBe(0);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("claims in doubt are sorted by age across pages", async () => {
@@ -141,6 +141,6 @@ test("claims in doubt are sorted by age across pages", async () => {
   await retry(page, "y-newest");
   await page.getByText("1,201 claims").waitFor();
   await page.unrouteAll({ behavior: "ignoreErrors" });
-  await mustBeReadable(visitor, "in-doubt?sort=oldest", "wide");
-  await visitor.leave();
+  await expectAccessible(visitor, "in-doubt?sort=oldest", "wide");
+  await visitor.expectNoErrorsAndClose();
 });

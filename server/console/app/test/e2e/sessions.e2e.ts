@@ -1,38 +1,38 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ageSessions, type IdentityProvider, signOn, startIdentityProvider } from "./identity-provider";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 let provider: IdentityProvider;
-let world: World;
+let testbed: Testbed;
 
 // This provider issues no refresh tokens.
 beforeAll(async () => {
   provider = await startIdentityProvider({ Ann: ["devs"], Bob: ["devs"], Cat: ["devs"], Gil: [] });
-  world = await newWorld({ postgres: true });
-  await world.restart(provider.args(world.server.url));
-  const { groups } = world.api(await world.platformKey());
+  testbed = await startTestbed({ postgres: true });
+  await testbed.restart(provider.args(testbed.server.url));
+  const { groups } = testbed.api(await testbed.platformKey());
   for (const group of ["devs", "email:Gil@example.com"])
     await groups.putGroupBinding({ tenant: "dev", group, scopes: ["read"], change: { reason: "a test" } });
 });
 
 afterAll(async () => {
-  await world.stop();
+  await testbed.stop();
   await provider.stop();
 });
 
 async function signedOn(name: string, path = ""): Promise<Visitor> {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   await signOn(visitor.page, visitor.base + path, name);
   return visitor;
 }
 
 test("an admin finds a person's sessions and ends them", async () => {
   const [laptop, phone, other] = [await signedOn("Ann"), await signedOn("Ann"), await signedOn("Gil")];
-  const admin = await Visitor.at(world);
+  const admin = await Visitor.at(testbed);
   const { page } = admin;
-  await admin.signIn(world.server.apiKey, "sessions");
+  await admin.signIn(testbed.server.apiKey, "sessions");
   await page.getByRole("row", { name: /gil@example.com/ }).waitFor();
-  await admin.picture("sessions");
+  await admin.screenshot("sessions");
   await page.getByLabel("Filter sessions").fill("ANN");
   await expect.poll(() => page.getByRole("button", { name: "End…" }).count()).toBe(2);
   await page.getByRole("button", { name: "End…" }).first().click();
@@ -43,26 +43,29 @@ test("an admin finds a person's sessions and ends them", async () => {
   for (const ended of [laptop, phone]) await ended.page.getByRole("link", { name: "Sign in with SSO" }).waitFor();
   await other.page.reload();
   await other.page.getByRole("banner").waitFor();
-  expect((await world.api().tenant.listAudit({})).entries[0]).toMatchObject({ action: "session.end", target: "ann@example.com" });
-  for (const visitor of [laptop, phone, other, admin]) await visitor.leave();
+  expect((await testbed.api().tenant.listAudit({})).entries[0]).toMatchObject({
+    action: "session.end", target: "ann@example.com",
+  });
+  for (const visitor of [laptop, phone, other, admin]) await visitor.expectNoErrorsAndClose();
 });
 
 test("without a refresh token, the browser confirms the same session and returns to its page", async () => {
   const visitor = await signedOn("Bob", "in-doubt?tenant=dev");
-  const sessionIds = async (): Promise<string[]> => (await world.api().sessions.listSessions({ search: "bob" })).sessions.map((s) => s.id);
+  const sessionIds = async (): Promise<string[]> =>
+    (await testbed.api().sessions.listSessions({ search: "bob" })).sessions.map((s) => s.id);
   const before = await sessionIds();
-  await ageSessions(world.store, 15);
+  await ageSessions(testbed.store, 15);
   await visitor.page.getByRole("link", { name: "I am Bob" }).click();
   await visitor.page.getByRole("heading", { name: "In doubt" }).waitFor();
   expect(await sessionIds()).toEqual(before);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a tab that the provider does not confirm can still reach the sign-in page", async () => {
   const visitor = await signedOn("Cat");
-  await ageSessions(world.store, 15);
+  await ageSessions(testbed.store, 15);
   await visitor.page.getByRole("link", { name: "I am Cat" }).waitFor();
   await visitor.page.goto(visitor.base);
   await visitor.page.getByLabel("API key").waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

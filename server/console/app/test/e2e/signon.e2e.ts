@@ -1,31 +1,31 @@
 import { type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { type IdentityProvider, signOn, startIdentityProvider } from "./identity-provider";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const change = { reason: "a test" };
 let provider: IdentityProvider;
-let world: World;
-let operator: ReturnType<World["api"]>;
+let testbed: Testbed;
+let operator: ReturnType<Testbed["api"]>;
 /** The key that `oidc_group_keys` names. */
 let ownersKey: string;
 
 // The browser uses the first server, and the operator the second.
 beforeAll(async () => {
   provider = await startIdentityProvider({ Ann: ["owners"], Bob: ["shop-devs", "shop-leads", "bank-devs"], Olga: ["ops", "shop-devs"] });
-  world = await newWorld({ postgres: true, servers: 2 });
-  const platformKey = await world.platformKey();
-  operator = world.api(platformKey, world.servers[1]?.url);
+  testbed = await startTestbed({ postgres: true, servers: 2 });
+  const platformKey = await testbed.platformKey();
+  operator = testbed.api(platformKey, testbed.servers[1]?.url);
   ownersKey = (await operator.tenant.createKey({ tenant: "dev", scopes: ["read", "admin:tenant"], change })).key?.id ?? "";
   const groupKeys = `owners=${ownersKey},ops=${platformKey.split("_")[2] ?? ""}`;
-  await world.restart([...provider.args(world.server.url), "--oidc-group-keys", groupKeys]);
+  await testbed.restart([...provider.args(testbed.server.url), "--oidc-group-keys", groupKeys]);
   for (const name of ["shop", "bank"]) await operator.platform.createTenant({ name, change });
   await operator.groups.putGroupBinding({ tenant: "shop", group: "shop-devs", scopes: ["read"], change });
   await operator.groups.putGroupBinding({ tenant: "shop", group: "shop-leads", scopes: ["admin:tenant"], change });
 });
 
 afterAll(async () => {
-  await world.stop();
+  await testbed.stop();
   await provider.stop();
 });
 
@@ -41,25 +41,25 @@ async function consumersOf(tenant: string): Promise<string[]> {
 }
 
 test("a group that the settings map to a key stays signed in through rotations", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await signOn(page, visitor.base, "Ann");
   await page.getByRole("heading", { name: "Overview" }).waitFor();
   expect(page.url()).toBe(`${visitor.base}overview?tenant=dev`);
   let id = ownersKey;
   for (let i = 0; i < 2; i++)
-    id = (await world.api().tenant.rotateKey({ id, overlap: { seconds: 0n }, change })).key?.id ?? "";
+    id = (await testbed.api().tenant.rotateKey({ id, overlap: { seconds: 0n }, change })).key?.id ?? "";
   await page.goto(`${visitor.base}consumers`);
   await declareConsumer(page, "annes");
   await page.waitForURL(/name=annes/); // leaving earlier would cancel the request
   await page.goto(`${visitor.base}audit`);
   await page.getByText(`${id} (ann@example.com)`).waitFor();
   expect(await page.evaluate(() => document.cookie)).toBe("");
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a platform admin binds a group, and can act as a member", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await signOn(page, `${visitor.base}groups?tenant=bank`, "Olga");
   await page.getByRole("button", { name: "Bind a group" }).click();
@@ -68,7 +68,7 @@ test("a platform admin binds a group, and can act as a member", async () => {
   await page.getByRole("dialog").getByLabel("Reason").fill("a new team");
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByRole("row", { name: /bank-devs/ }).getByText("read, admin:tenant").waitFor();
-  await visitor.picture("groups");
+  await visitor.screenshot("groups");
 
   await page.goto(`${visitor.base}overview?tenant=shop`);
   await page.getByRole("button", { name: "Account and preferences" }).click();
@@ -77,11 +77,11 @@ test("a platform admin binds a group, and can act as a member", async () => {
   await page.getByRole("link", { name: "Claims", exact: true }).click();
   await page.waitForURL(/claims\?tenant=shop&as=member$/);
   expect(await page.getByRole("link", { name: "Tenants" }).count()).toBe(0);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a member of two teams works in two tabs, until one binding is removed", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const [shop, bank] = [visitor.page, await visitor.context.newPage()];
   const deepLink = `${visitor.base}events?tenant=shop&id=a%26b%2F%C3%A9+1`;
   await signOn(shop, deepLink, "Bob");
@@ -97,7 +97,7 @@ test("a member of two teams works in two tabs, until one binding is removed", as
   await declareConsumer(shop, "orders");
   await expect.poll(async () => [await consumersOf("shop"), await consumersOf("bank")]).toEqual([["orders"], ["loans"]]);
   expect((await operator.tenant.listAudit({ tenant: "shop" })).entries[0]?.actor).toBe("sso (bob@example.com)");
-  await visitor.picture("tenant-switcher");
+  await visitor.screenshot("tenant-switcher");
 
   await bank.goto(`${visitor.base}groups?tenant=bank`);
   await bank.getByRole("button", { name: "Unbind…" }).click();
@@ -108,12 +108,12 @@ test("a member of two teams works in two tabs, until one binding is removed", as
   await bank.getByRole("heading", { name: "No access to this tenant" }).waitFor();
   await bank.getByRole("link", { name: "Open shop" }).click();
   await bank.waitForURL(/overview\?tenant=shop$/);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a tab does not act for the key that another tab signed in with", async () => {
-  const visitor = await Visitor.at(world);
-  await visitor.signIn(world.server.apiKey, "consumers");
+  const visitor = await Visitor.at(testbed);
+  await visitor.signIn(testbed.server.apiKey, "consumers");
   const { secret } = await operator.tenant.createKey({ tenant: "bank", scopes: ["admin:tenant"], change });
   const other = await visitor.context.newPage();
   await other.goto(visitor.base);
@@ -128,7 +128,7 @@ test("a tab does not act for the key that another tab signed in with", async () 
   await declareConsumer(visitor.page, "meant-for-dev");
   await visitor.page.getByTitle("Tenant", { exact: true }).getByText("bank").waitFor();
   expect(await consumersOf("bank")).not.toContain("meant-for-dev");
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("a key that one server has just rotated works on the other", async () => {
@@ -136,7 +136,7 @@ test("a key that one server has just rotated works on the other", async () => {
   for (let i = 0; i < 10; i++) {
     const { key, secret } = await operator.tenant.rotateKey({ tenant: "dev", id, change });
     const claim = { consumer: "rotation", eventId: `event-${i}`, attemptId: crypto.randomUUID() };
-    expect((await world.api(secret).claims.claim(claim)).grant).toBeDefined();
+    expect((await testbed.api(secret).claims.claim(claim)).grant).toBeDefined();
     id = key?.id ?? "";
   }
 });

@@ -7,7 +7,7 @@ import { keyFile } from "../../../../../sdk/typescript/src/node/key-file";
 import { startHttp } from "../../../../../sdk/typescript/test/listen";
 import { type IdentityProvider, signOn, startIdentityProvider } from "./identity-provider";
 import { Installation } from "./installation";
-import { launchBrowser, Visitor } from "./world";
+import { launchBrowser, Visitor } from "./testbed";
 
 const reason = ["--reason", "a test"];
 /** A spreadsheet would round the first ID, and evaluate the second. */
@@ -131,7 +131,7 @@ test("a new team rotates its key, learns of its claims in doubt and resolves the
   const visitor = await Visitor.in(browser, `${site.url}/console/`);
   await signOn(visitor.page, `${visitor.base}in-doubt?tenant=shop&consumer=payments`, "Sam");
   await resolveFromFile(visitor.page);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 
   const redelivered = await Promise.all(inDoubt.map((id) => client.do({ consumer: "payments", id }, () => ({ body: "paid" }))));
   expect(redelivered.map((result) => result.decision)).toEqual(["DUPLICATE", "DUPLICATE", "DUPLICATE", "GRANTED"]);

@@ -3,21 +3,21 @@ import { type Locator, type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
 import { waitUntil } from "../../../../../sdk/typescript/test/time";
 import { OnLeaseLoss, Outcome } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 const change = (expectedVersion = 0n) => ({ reason: "a test", changeId: crypto.randomUUID(), expectedVersion }) as const;
 
-let world: World;
+let testbed: Testbed;
 
 // Thirty tenants: "search" is over its quota, "payments" has two claims in doubt, and "legacy" is deleted.
 beforeAll(async () => {
-  world = await newWorld();
-  const { platform, tenant: admin, activity } = world.api(await world.platformKey());
+  testbed = await startTestbed();
+  const { platform, tenant: admin, activity } = testbed.api(await testbed.platformKey());
   const names = ["payments", "search", "legacy", ...Array.from({ length: 26 }, (_, i) => `team-${i + 10}`)];
   for (const [i, tenant] of names.entries()) {
     await platform.createTenant({ name: tenant, quotas: { retainedKeysMax: tenant === "search" ? 2n : 38n }, change: change() });
-    const { claims } = world.api((await admin.createKey({ tenant, scopes: ["claim"], change: change() })).secret);
+    const { claims } = testbed.api((await admin.createKey({ tenant, scopes: ["claim"], change: change() })).secret);
     const send = (count: number, rest: object = { record: { outcome: Outcome.SUCCEEDED } }): Promise<unknown> =>
       claims.batchClaim({
         items: Array.from({ length: count }, () => ({ consumer: "orders", eventId: crypto.randomUUID(), attemptId: crypto.randomUUID(), ...rest })),
@@ -36,20 +36,20 @@ beforeAll(async () => {
   await admin.getUsage({ tenant: "payments" }); // counts its claims now, instead of within 30 s
   const { tenant: legacy } = await platform.getTenant({ name: "legacy" });
   await platform.deleteTenant({ name: "legacy", expectedId: legacy?.id ?? 0n, change: change(legacy?.version) });
-  return () => world.stop();
+  return () => testbed.stop();
 });
 
 const row = (page: Page, table: string, text: string): Locator =>
   page.getByRole("table", { name: table, exact: true }).getByRole("row").filter({ hasText: text });
 
 test("the platform home leads to each tenant that needs attention, without a request per tenant", async () => {
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   const requests = new Set<string>();
   page.on("request", (request) => {
     if (request.url().includes("/api/")) requests.add(`${request.url()} ${request.postData() ?? ""}`);
   });
-  await visitor.signIn(await world.platformKey());
+  await visitor.signIn(await testbed.platformKey());
   const legend = await page.getByRole("figure", { name: "Claims by decision" }).textContent();
   expect(legend).toMatch(/Over quota\s*40/);
   expect(legend).not.toContain("Failed");
@@ -57,7 +57,7 @@ test("the platform home leads to each tenant that needs attention, without a req
   await row(page, "Monthly usage", "legacy").getByText("Deleted").waitFor();
   expect(requests.size).toBeLessThan(15);
   await page.setViewportSize({ width: 1280, height: 2400 });
-  await visitor.picture("platform-home-tenants");
+  await visitor.screenshot("platform-home-tenants");
 
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Export CSV" }).click()]);
   const csv = await readFile(await download.path(), "utf8");
@@ -73,18 +73,18 @@ test("the platform home leads to each tenant that needs attention, without a req
     await page.waitForURL(`**/${path}?tenant=${tenant}`);
     await page.goBack();
   }
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
 test("findings, claims in doubt and usage cover all tenants until one is selected", async () => {
-  const visitor = await Visitor.at(world, undefined, { width: 1280, height: 1400 });
+  const visitor = await Visitor.at(testbed, undefined, { width: 1280, height: 1400 });
   const { page } = visitor;
-  await visitor.signIn(await world.platformKey(), "in-doubt");
+  await visitor.signIn(await testbed.platformKey(), "in-doubt");
   const links = page.getByRole("table", { name: "Tenants with claims in doubt" }).getByRole("link");
   await links.first().waitFor();
   expect(await links.allTextContents()).toEqual(["payments", "2"]);
 
-  await mustBeReadable(visitor, "findings", "tenants");
+  await expectAccessible(visitor, "findings", "tenants");
   await row(page, "Findings", "payments").getByRole("button", { name: "Assign…" }).click();
   await page.getByLabel("Assignee").fill("the team");
   await page.getByRole("dialog").getByLabel("Reason").fill("the team knows");
@@ -92,7 +92,7 @@ test("findings, claims in doubt and usage cover all tenants until one is selecte
   await page.getByRole("dialog").waitFor({ state: "detached" });
 
   await page.setViewportSize({ width: 390, height: 1400 });
-  await mustBeReadable(visitor, "usage", "tenants");
+  await expectAccessible(visitor, "usage", "tenants");
   expect(await row(page, "Usage by tenant", "team-").count()).toBe(26);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

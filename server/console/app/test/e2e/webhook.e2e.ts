@@ -1,12 +1,12 @@
 import { beforeAll, expect, test } from "vitest";
 import { startHttp } from "../../../../../sdk/typescript/test/listen";
 import { OnLeaseLoss } from "../../src/gen/warifu/v1/claim_pb";
-import { newWorld, Visitor, type World } from "./world";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
-  return () => world.stop();
+  testbed = await startTestbed({ args: ["--tenant-webhook-allow-hosts", "127.0.0.1"] });
+  return () => testbed.stop();
 });
 
 test("a team sees that 410 has paused its webhook, and resumes it", async ({ onTestFinished }) => {
@@ -17,11 +17,11 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
     reply.writeHead(status, { connection: "close" }).end();
   });
   onTestFinished(() => receiver.close());
-  const { claims, tenant } = world.api();
+  const { claims, tenant } = testbed.api();
   await tenant.putConsumer({ name: "pay", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   await claims.claim({ consumer: "pay", eventId: "order-1", attemptId: crypto.randomUUID(), lease: { seconds: 1n } });
 
-  const visitor = await Visitor.at(world);
+  const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   const submit = async (button: string): Promise<void> => {
     await page.getByRole("dialog").getByLabel("Reason").fill("a test");
@@ -33,7 +33,7 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
     return page.getByText(text).isVisible();
   };
   const patience = { timeout: 30_000, interval: 1000 };
-  await visitor.signIn(world.server.apiKey, "webhook");
+  await visitor.signIn(testbed.server.apiKey, "webhook");
   await page.getByRole("button", { name: "Add a webhook" }).click();
   await page.getByLabel("URL").fill(`${receiver.url}/hook`);
   await submit("Save");
@@ -42,7 +42,7 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
   await expect.poll(showsAfterReload("Deliveries have been paused since"), patience).toBe(true);
   await page.getByText("1 pending").waitFor();
   expect(await page.getByText("have been failing").count()).toBe(0);
-  await visitor.picture("webhook-paused");
+  await visitor.screenshot("webhook-paused");
 
   status = 200;
   await page.getByRole("button", { name: "Resume…" }).click();
@@ -50,5 +50,5 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
   await page.getByText("Deliveries have been paused since").waitFor({ state: "detached" });
   await expect.poll(showsAfterReload("Last delivered at"), patience).toBe(true);
   expect(responses).toEqual([410, 200]);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

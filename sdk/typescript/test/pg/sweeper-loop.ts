@@ -2,15 +2,15 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import type { Queryable } from "../../src/pg.js";
 import { createInbox } from "../../src/pg.js";
 
-/** A database that always has so many records to sweep, and counts. */
-class Full implements Queryable {
+/** A fake database with `records` expired records. It counts sweep batches, and can fail, hang or shift its clock. */
+class FakeDatabase implements Queryable {
   records = 0;
   jumpMs = 0;
-  swept = 0;
+  batches = 0;
   fails = false;
   hangs = false;
-  /** Answers who hangs. */
-  answer = (): void => undefined;
+  /** Completes the query that hangs. */
+  unblock = (): void => undefined;
 
   query(text: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number }> {
     const keys = values?.[1];
@@ -18,10 +18,10 @@ class Full implements Queryable {
     if (text.includes("now_ms")) {
       return Promise.resolve({ rows: [{ now_ms: String(performance.timeOrigin + performance.now() + this.jumpMs).replace(/\..*/, "") }], rowCount: 1 });
     }
-    this.swept++;
+    this.batches++;
     if (this.hangs) {
       return new Promise((resolve) => {
-        this.answer = () => { resolve({ rows: [], rowCount: 0 }); };
+        this.unblock = () => { resolve({ rows: [], rowCount: 0 }); };
       });
     }
     if (this.fails) return Promise.reject(new Error("failed"));
@@ -34,17 +34,17 @@ class Full implements Queryable {
 test("the default sweeper deletes a minute of 20,000 events per second in ten seconds", async () => {
   vi.useFakeTimers();
   onTestFinished(() => { vi.useRealTimers(); });
-  const db = new Full();
+  const db = new FakeDatabase();
   db.records = 60 * 20_000;
   const stop = new AbortController();
-  const ended = createInbox({ redeliveryWindowMs: 3_600_000 }).runSweeper(db, { signal: stop.signal });
+  const sweeping = createInbox({ redeliveryWindowMs: 3_600_000 }).runSweeper(db, { signal: stop.signal });
   await vi.advanceTimersByTimeAsync(10_000);
   stop.abort();
-  await ended;
+  await sweeping;
   expect(db.records).toBe(0);
 });
 
-test("bounded batches, pauses, failures that are logged, a clock that jumps, and an end", async () => {
+test("the sweeper limits its batches, logs failures, waits out a clock jump and stops on abort", async () => {
   vi.useFakeTimers();
   onTestFinished(() => { vi.useRealTimers(); });
   const log: string[] = [];
@@ -52,37 +52,38 @@ test("bounded batches, pauses, failures that are logged, a clock that jumps, and
     warn: (message: string, { error }: Readonly<Record<string, unknown>>) => log.push(`${message}: ${String(error)}`),
   };
   const inbox = createInbox({ redeliveryWindowMs: 3_600_000, sweepBatch: 10, logger });
-  const db = new Full();
+  const db = new FakeDatabase();
   db.records = 35;
   const stop = new AbortController();
-  const ended = inbox.runSweeper(db, { signal: stop.signal });
-  const after = async (ms: number, swept: number, says: string): Promise<void> => {
+  const sweeping = inbox.runSweeper(db, { signal: stop.signal });
+  // Advances time, and then checks the total number of batches and the new log lines.
+  const advanceAndExpect = async (ms: number, batches: number, logText: string): Promise<void> => {
     await vi.advanceTimersByTimeAsync(ms);
-    expect([db.swept, log.splice(0).join()]).toEqual([swept, expect.stringContaining(says)]);
+    expect([db.batches, log.splice(0).join()]).toEqual([batches, expect.stringContaining(logText)]);
   };
   await vi.advanceTimersByTimeAsync(1000);
-  expect([db.swept, log]).toEqual([4, []]);
+  expect([db.batches, log]).toEqual([4, []]);
   db.records = 995;
-  await after(65_000, 104, "");
+  await advanceAndExpect(65_000, 104, "");
   db.records = 0;
   db.fails = true;
-  await after(60_000, 105, "failed");
+  await advanceAndExpect(60_000, 105, "failed");
   db.fails = false;
   db.jumpMs = 2 * 3_600_000;
-  await after(60_000, 105, "jumped ahead");
-  await after(8 * 60_000, 105, "jumped ahead");
-  await after(2 * 60_000, 106, "earlier one");
-  db.jumpMs = 0; // back again
-  await after(60_000, 107, "");
+  await advanceAndExpect(60_000, 105, "jumped ahead");
+  await advanceAndExpect(8 * 60_000, 105, "jumped ahead");
+  await advanceAndExpect(2 * 60_000, 106, "earlier one");
+  db.jumpMs = 0; // the clock jumps back
+  await advanceAndExpect(60_000, 107, "");
   db.hangs = true;
-  await after(90_000, 108, "no response within 30000 ms");
-  for (let i = 0; i < 5; i++) await after(90_000, 108, "no response"); // it has a connection, and takes no other
+  await advanceAndExpect(90_000, 108, "no response within 30000 ms");
+  for (let i = 0; i < 5; i++) await advanceAndExpect(90_000, 108, "no response"); // a hung query blocks new ones
   db.hangs = false;
-  db.answer();
-  await after(60_000, 109, "");
+  db.unblock();
+  await advanceAndExpect(60_000, 109, "");
   db.hangs = true;
   await vi.advanceTimersByTimeAsync(60_000);
-  stop.abort(); // in the middle of a batch that hangs
-  await ended;
+  stop.abort(); // while a batch hangs
+  await sweeping;
   expect(log).toEqual([]);
 });

@@ -22,15 +22,15 @@ import { SessionService } from "../../src/gen/warifu/v1/sessions_pb";
 /** A running server. */
 type Running = Pick<DevServer, "url" | "apiKey" | "stop">;
 
-/** A server, and a browser in which somebody may sign in. */
-export interface World {
+/** The servers of one store, and a browser. */
+export interface Testbed {
   readonly server: Running;
   /** Every server on the store, starting with `server`. */
   readonly servers: readonly Running[];
   /** The URL of the PostgreSQL database, or "" on the embedded store. */
   readonly store: string;
   readonly browser: Browser;
-  /** The API with a key, without the console. */
+  /** Returns API clients that bypass the console. */
   api(
     key?: string,
     url?: string,
@@ -43,7 +43,7 @@ export interface World {
     tenant: Client<typeof TenantAdminService>;
     platform: Client<typeof PlatformAdminService>;
   };
-  /** The key of the platform that `warifu dev` keeps beside its data. */
+  /** Reads the platform admin key that `warifu dev` stores next to its data. */
   platformKey(): Promise<string>;
   /** Stops all servers, then starts them on the same addresses. On PostgreSQL, it can add flags. */
   readonly restart: (args?: readonly string[]) => Promise<void>;
@@ -66,25 +66,25 @@ export function launchBrowser(): Promise<Browser> {
   return chromium.launch({ executablePath, args: flags });
 }
 
-/** Where pictures are kept; nowhere unless somebody says so. */
-const pictures = process.env["WARIFU_SCREENSHOTS"];
+/** The directory for screenshots. Without it, none are taken. */
+const screenshotDirectory = process.env["WARIFU_SCREENSHOTS"];
 
-// Variables of this run are about other things than that server.
+// This run's WARIFU_ variables must not configure the server.
 const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("WARIFU_")));
 const program = process.env["WARIFU_BINARY"] ?? "warifu";
 
-/** `warifu dev` over a database. It ends with this process at the latest: it is told by the end of a pipe. */
-async function startOn(store: string, folder: string, listen = "127.0.0.1:0", args: readonly string[] = []): Promise<Running> {
+/** Starts `warifu dev` on a database. It exits with this process at the latest, when its stdin pipe closes. */
+async function startOn(store: string, directory: string, listen = "127.0.0.1:0", args: readonly string[] = []): Promise<Running> {
   const script =
     'exec 3<&0; "$0" dev "$@" & p=$!; (read -r _ <&3; kill -TERM $p 2>/dev/null) & wait $p';
   const child = spawn("/bin/sh", ["-c", script, program, "--store", store, "--listen", listen, ...args], {
-    cwd: folder,
+    cwd: directory,
     env,
     stdio: ["pipe", "pipe", "inherit"],
   });
   const exited = once(child, "close");
-  // Its output is read to the end: a server that nobody hears is ended by its next word.
-  const said = await new Promise<{ url: string; apiKey: string }>((resolve, reject) => {
+  // Keep reading its output, because a write to a closed pipe would kill the server.
+  const banner = await new Promise<{ url: string; apiKey: string }>((resolve, reject) => {
     let text = "";
     child.stdout.setEncoding("utf8").on("data", (more: string) => {
       text += more;
@@ -95,7 +95,7 @@ async function startOn(store: string, folder: string, listen = "127.0.0.1:0", ar
     child.on("close", () => reject(new Error(`warifu dev ended: ${text}`)));
   });
   return {
-    ...said,
+    ...banner,
     stop: async () => {
       child.stdin.end();
       await exited;
@@ -104,32 +104,32 @@ async function startOn(store: string, folder: string, listen = "127.0.0.1:0", ar
 }
 
 /** The servers of one store. */
-interface Cluster extends Pick<World, "server" | "servers" | "store" | "restart" | "stop"> {
+interface Cluster extends Pick<Testbed, "server" | "servers" | "store" | "restart" | "stop"> {
   /** The directory of the key files. */
   readonly keys: string;
 }
 
-async function embeddedCluster(folder: string, args: readonly string[]): Promise<Cluster> {
-  const server = await startDev({ args: ["--data", folder, ...args] });
-  return { server, servers: [server], store: "", keys: folder, restart: () => server.restart(), stop: () => server.stop() };
+async function embeddedCluster(directory: string, args: readonly string[]): Promise<Cluster> {
+  const server = await startDev({ args: ["--data", directory, ...args] });
+  return { server, servers: [server], store: "", keys: directory, restart: () => server.restart(), stop: () => server.stop() };
 }
 
-async function postgresCluster(folder: string, count: number): Promise<Cluster> {
+async function postgresCluster(directory: string, count: number): Promise<Cluster> {
   const database = await openDatabase();
-  execFileSync(program, ["migrate", "up", "--store", database.url], { cwd: folder, env, stdio: "pipe" });
+  execFileSync(program, ["migrate", "up", "--store", database.url], { cwd: directory, env, stdio: "pipe" });
   // The first server creates the key files, which the others share.
-  const server = await startOn(database.url, folder);
-  const servers = [server, ...(await Promise.all(Array.from({ length: count - 1 }, () => startOn(database.url, folder))))];
+  const server = await startOn(database.url, directory);
+  const servers = [server, ...(await Promise.all(Array.from({ length: count - 1 }, () => startOn(database.url, directory))))];
   let running = servers;
   const stopAll = (): Promise<unknown> => Promise.all(running.map((s) => s.stop()));
   return {
     server,
     servers,
     store: database.url,
-    keys: join(folder, "warifu-data"),
+    keys: join(directory, "warifu-data"),
     restart: async (args) => {
       await stopAll();
-      running = await Promise.all(servers.map((s) => startOn(database.url, folder, new URL(s.url).host, args)));
+      running = await Promise.all(servers.map((s) => startOn(database.url, directory, new URL(s.url).host, args)));
     },
     stop: async () => {
       await stopAll();
@@ -138,7 +138,7 @@ async function postgresCluster(folder: string, count: number): Promise<Cluster> 
   };
 }
 
-export interface WorldOptions {
+export interface TestbedOptions {
   readonly args?: readonly string[];
   /** The store is a new PostgreSQL database. */
   readonly postgres?: boolean;
@@ -146,12 +146,12 @@ export interface WorldOptions {
   readonly servers?: number;
 }
 
-export async function newWorld(options: WorldOptions = {}): Promise<World> {
-  const folder = await mkdtemp(join(tmpdir(), "warifu-console-"));
+export async function startTestbed(options: TestbedOptions = {}): Promise<Testbed> {
+  const directory = await mkdtemp(join(tmpdir(), "warifu-console-"));
   const { server, servers, store, keys, restart, stop } =
     options.postgres === true
-      ? await postgresCluster(folder, options.servers ?? 1)
-      : await embeddedCluster(folder, options.args ?? []);
+      ? await postgresCluster(directory, options.servers ?? 1)
+      : await embeddedCluster(directory, options.args ?? []);
   const browser = await launchBrowser();
   return {
     server,
@@ -183,22 +183,22 @@ export async function newWorld(options: WorldOptions = {}): Promise<World> {
     stop: async () => {
       await browser.close();
       await stop();
-      await rm(folder, { recursive: true, force: true });
+      await rm(directory, { recursive: true, force: true });
     },
   };
 }
 
-/** Somebody at the console, and all that went wrong on their page. */
+/** A user's browser page, and the errors and warnings that it has logged. */
 export class Visitor {
-  readonly faults: string[] = [];
+  readonly errors: string[] = [];
   private constructor(
     readonly context: BrowserContext,
     readonly page: Page,
     readonly base: string,
   ) {}
 
-  static at(world: World, base = `${world.server.url}/console/`, size = { width: 1280, height: 800 }): Promise<Visitor> {
-    return Visitor.in(world.browser, base, size);
+  static at(testbed: Testbed, base = `${testbed.server.url}/console/`, size = { width: 1280, height: 800 }): Promise<Visitor> {
+    return Visitor.in(testbed.browser, base, size);
   }
 
   static async in(browser: Browser, base: string, size = { width: 1280, height: 800 }): Promise<Visitor> {
@@ -206,15 +206,15 @@ export class Visitor {
     context.setDefaultTimeout(hangTimeoutMs);
     const page = await context.newPage();
     const visitor = new Visitor(context, page, base);
-    page.on("pageerror", (error) => visitor.faults.push(error.message));
+    page.on("pageerror", (error) => visitor.errors.push(error.message));
     page.on("console", (message) => {
-      // Refusals are looked for, and Chromium notes each of them.
+      // Tests provoke 401 and 403 on purpose, and Chromium logs each one.
       if (["error", "warning"].includes(message.type()) && !/status of (401|403)/.test(message.text()))
-        visitor.faults.push(message.text());
+        visitor.errors.push(message.text());
     });
     await page.addInitScript(() => {
       document.addEventListener("securitypolicyviolation", (event) => {
-        // eslint-disable-next-line no-console -- this runs in the page, and is how it tells
+        // eslint-disable-next-line no-console -- this runs in the page, which reports through its console
         console.error(`policy: ${event.violatedDirective} ${event.blockedURI} ${event.sourceFile}:${event.lineNumber}`);
       });
     });
@@ -235,15 +235,15 @@ export class Visitor {
     await this.page.waitForURL((url) => url.searchParams.get("id") === id);
   }
 
-  async picture(name: string): Promise<void> {
-    if (pictures === undefined) return;
-    mkdirSync(pictures, { recursive: true });
-    await this.page.screenshot({ path: join(pictures, `${name}.png`) });
+  async screenshot(name: string): Promise<void> {
+    if (screenshotDirectory === undefined) return;
+    mkdirSync(screenshotDirectory, { recursive: true });
+    await this.page.screenshot({ path: join(screenshotDirectory, `${name}.png`) });
   }
 
-  /** Nothing went wrong: no error, no warning, no violation of the page's policy. */
-  async leave(): Promise<void> {
-    expect(this.faults).toEqual([]);
+  /** Asserts that the page had no error, warning or CSP violation, and closes it. */
+  async expectNoErrorsAndClose(): Promise<void> {
+    expect(this.errors).toEqual([]);
     await this.context.close();
   }
 }

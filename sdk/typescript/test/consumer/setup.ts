@@ -11,14 +11,15 @@ import { createMemoryServer } from "../../src/testing.js";
 
 const ackTimeoutMs = 3000;
 
-export const elapse = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
-export const numbered = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => prefix + String(i).padStart(4, "0"));
-export const poisoned = (n: number) => Array.from({ length: n }, () => "HANDLER_FAILED");
-export const never = () => new Promise<never>(() => undefined);
-export const sequence = ({ raw }: Message) => raw as string;
+export const advanceSeconds = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1000);
+export const numberedIds = (prefix: string, n: number) =>
+  Array.from({ length: n }, (_, i) => prefix + String(i).padStart(4, "0"));
+export const handlerFailedReasons = (n: number) => Array.from({ length: n }, () => "HANDLER_FAILED");
+export const hang = () => new Promise<never>(() => undefined);
+export const rawAsId = ({ raw }: Message) => raw as string;
 
 /** A handler that fails for IDs with this prefix, from now on for `seconds`. */
-export function failing(prefix: string, seconds = Infinity, error: Error = retryable("handler failed")) {
+export function failingHandler(prefix: string, seconds = Infinity, error: Error = retryable("handler failed")) {
   const until = Date.now() + seconds * 1000;
   return ({ id }: Message) => {
     if (id.startsWith(prefix) && Date.now() < until) throw error;
@@ -26,13 +27,13 @@ export function failing(prefix: string, seconds = Infinity, error: Error = retry
 }
 
 /** A raw message of a broker that reuses positions. */
-export class Entry {
+export class LogEntry {
   constructor(
     readonly offset: number,
     readonly time: string,
   ) {}
   stamp = () => this.time;
-  moved = () => new Entry(this.offset + 1, this.time);
+  moved = () => new LogEntry(this.offset + 1, this.time);
 }
 
 export class FakeBroker implements Broker {
@@ -57,8 +58,10 @@ export class FakeBroker implements Broker {
   forwards = 0;
   readonly #wakeups: Wakeup[] = [];
 
-  send(ids: string[], more: Partial<Message> = {}, queue: Origin = "source"): void {
-    for (const id of ids) this.push(queue, { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...more });
+  send(ids: string[], overrides: Partial<Message> = {}, queue: Origin = "source"): void {
+    for (const id of ids) this.push(
+      queue, { topic: "orders", id, key: "", headers: {}, body: new Uint8Array(), raw: null, ...overrides },
+    );
   }
 
   inspect() {
@@ -104,7 +107,7 @@ export class FakeBroker implements Broker {
       count,
       limit: this.limit,
       position: `at-${message.key}`,
-      ...(message.raw instanceof Entry && { entry: message.raw }),
+      ...(message.raw instanceof LogEntry && { entry: message.raw }),
       orderKey: message.key,
       revoked: this.revoke.signal,
       ...(this.expires && { keepAlive: { timeoutMs: ackTimeoutMs, extend } }),
@@ -113,7 +116,7 @@ export class FakeBroker implements Broker {
         touch("released")();
         if (from === "deadLetter" && count !== this.limit) this.queues[from].push(message);
         else if (count < this.limit) this.queues[from].unshift(message);
-        return this.releaseHangs ? never() : undefined;
+        return this.releaseHangs ? hang() : undefined;
       },
       forward: (to, headers) => {
         this.forwards++;
@@ -129,14 +132,15 @@ export class FakeBroker implements Broker {
   }
 }
 
-export function rig(before: (message: Message, signal: AbortSignal) => unknown = () => undefined) {
+/** Sets up the consumer "orders". Its handler calls `beforeEffect`, and then adds the message's ID to `effects`. */
+export function setupConsumer(beforeEffect: (message: Message, signal: AbortSignal) => unknown = () => undefined) {
   const server = createMemoryServer();
   server.clock.run();
   const client = server.client();
   const broker = new FakeBroker();
   const effects: string[] = [];
   const handler = withService(client, async (message, _, signal) => {
-    await before(message, signal);
+    await beforeEffect(message, signal);
     effects.push(message.id);
   });
   // The default digest is computed off the fake clock.
@@ -144,11 +148,11 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
   const lines: string[] = [];
   const logger = { warn: (text: string, fields: object) => void lines.push(`${text} ${JSON.stringify(fields)}`) };
   /** Counts the log lines that have all these parts. */
-  const logged = (...parts: string[]) => lines.filter((line) => parts.every((part) => line.includes(part))).length;
+  const logCount = (...parts: string[]) => lines.filter((line) => parts.every((part) => line.includes(part))).length;
   const options: ConsumerOptions = { name: "orders", broker, id: messageId(), handler, digests, logger };
 
-  function start(more: Partial<ConsumerOptions> = {}) {
-    const consumer = createConsumer({ ...options, ...more });
+  function start(overrides: Partial<ConsumerOptions> = {}) {
+    const consumer = createConsumer({ ...options, ...overrides });
     const controller = new AbortController();
     const ended = consumer.run(controller.signal).catch((error: unknown) => error);
     /** Resolves to the error of `run`, if any. */
@@ -164,16 +168,17 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
     return { consumer, stop, controller, ended };
   }
 
-  function expectBroker(delivered: number, acked: number, released: number, ...dead: string[]) {
+  /** Checks the broker's counts, and the reasons of its dead letters. */
+  function expectDeliveredAckedReleased(delivered: number, acked: number, released: number, ...dead: string[]) {
     expect(broker.counts).toEqual({ delivered, acked, released, expired: 0 });
-    expectDead(dead);
+    expectDeadLetters(dead);
   }
 
   function expectEffects(ids: string[]) {
     expect([...effects].sort()).toEqual([...ids].sort());
   }
 
-  function expectDead(dead: (string | undefined)[]) {
+  function expectDeadLetters(dead: (string | undefined)[]) {
     expect(broker.queues.deadLetter.map(({ headers }) => headers["warifu-reason"]).sort()).toEqual(dead);
   }
 
@@ -184,5 +189,8 @@ export function rig(before: (message: Message, signal: AbortSignal) => unknown =
     expect((await claim).decision).toBe("GRANTED");
   }
 
-  return { server, client, broker, effects, options, start, logged, expectBroker, expectEffects, expectDead, claimElsewhere };
+  return {
+    server, client, broker, effects, options, start, logCount, expectDeliveredAckedReleased, expectEffects, expectDeadLetters,
+    claimElsewhere,
+  };
 }

@@ -1,4 +1,4 @@
-/** What the scenarios are played with: simulated time, brokers, and a count of effects. */
+/** Helpers for the resilience tests: simulated time, broker redelivery and a ledger of handler runs. */
 
 import { afterEach, beforeEach, expect, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
@@ -15,10 +15,10 @@ export const hour = 60 * minute;
 export const consumer = "stock";
 export const event = (id: string): WarifuEvent => ({ consumer, id });
 
-/** What is real while time is simulated. */
-const turn = globalThis.setImmediate;
+/** The real `setImmediate`, saved before the timers are faked. */
+const realSetImmediate = globalThis.setImmediate;
 
-/** Has the time of clients simulated in all tests of a file. */
+/** Uses fake timers in every test of the file. */
 export function simulateTime(): void {
   beforeEach(() => {
     vi.useFakeTimers();
@@ -28,7 +28,7 @@ export function simulateTime(): void {
   });
 }
 
-/** A server whose clock goes with the simulated time, so much ahead of it. */
+/** Creates a memory server whose clock follows simulated time, `aheadMs` ahead of it. */
 export function newServer(aheadMs = 0): MemoryServer {
   const server = createMemoryServer({ start: new Date(Date.now() + aheadMs) });
   server.clock.run();
@@ -36,11 +36,10 @@ export function newServer(aheadMs = 0): MemoryServer {
 }
 
 /**
- * Has simulated time pass until the work is over. All that can go on without time goes on
- * first. It is vitest's `advanceTimersToNextTimerAsync` again and again, which waits a real
- * millisecond for every timer.
+ * Advances simulated time until `work` settles. Pending callbacks run before each timer.
+ * A loop over vitest's `advanceTimersToNextTimerAsync` would do the same, but it waits a real millisecond per timer.
  */
-export async function play<T>(work: () => Promise<T>): Promise<T> {
+export async function runSimulated<T>(work: () => Promise<T>): Promise<T> {
   const state = { over: false };
   const over = (): void => {
     state.over = true;
@@ -48,17 +47,17 @@ export async function play<T>(work: () => Promise<T>): Promise<T> {
   const done = work();
   done.then(over, over);
   for (;;) {
-    await new Promise((resolve) => turn(resolve));
+    await new Promise((resolve) => realSetImmediate(resolve));
     if (state.over) return done;
     vi.advanceTimersToNextTimer();
   }
 }
 
-/** Counts what happened to events. */
+/** Records the handler runs of each event. */
 export class Ledger {
   private readonly runs = new Map<string, bigint[]>();
 
-  /** Notes a run that takes so long. It listens to its signal. */
+  /** Returns a handler that takes `ms` and then records its run. It stops early if its signal aborts. */
   handler(ms: number): Handler {
     return async (grant, signal) => {
       if (!(await sleep(ms, signal))) throw signal.reason;
@@ -67,7 +66,7 @@ export class Ledger {
     };
   }
 
-  /** Under which fences the event's handler came to its end, each time that it did. */
+  /** Returns the fencing token of each finished run of the event. An unprotected run has 0. */
   fences(id: string): readonly bigint[] {
     return this.runs.get(id) ?? [];
   }
@@ -76,8 +75,10 @@ export class Ledger {
 /** Bounds how often one message is delivered again. */
 const deliveriesMax = 1000;
 
-/** Does what a broker does: it delivers until the event is accepted. */
-export async function deliver(client: Doer, e: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
+/** Redelivers the event every second until it is accepted, as a broker does. */
+export async function deliverUntilAccepted(
+  client: Doer, e: WarifuEvent, handler: Handler, options?: ClaimOptions,
+): Promise<Result> {
   for (let n = 0; n < deliveriesMax; n++) {
     try {
       const result = await client.do(e, handler, options);
@@ -90,10 +91,12 @@ export async function deliver(client: Doer, e: WarifuEvent, handler: Handler, op
   throw new Error(`${e.id} was delivered ${deliveriesMax} times`);
 }
 
-/** What a call that must fail throws. */
-export async function refusal(call: Promise<unknown>): Promise<WarifuError> {
+/** Returns the WarifuError that `call` rejects with, and fails if there is none. */
+export async function expectWarifuError(call: Promise<unknown>): Promise<WarifuError> {
   const error = await call.then(
-    (value) => new Error(`it did not fail, but came to ${JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? String(v) : v))}`),
+    (value) => new Error(
+      `expected an error, got ${JSON.stringify(value, (_, v: unknown) => (typeof v === "bigint" ? String(v) : v))}`,
+    ),
     (e: unknown) => e,
   );
   expect(error).toBeInstanceOf(WarifuError);

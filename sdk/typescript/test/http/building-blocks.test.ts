@@ -13,13 +13,14 @@ import { eventId, jsonContent, pathOf } from "../../src/http/fingerprint.js";
 import { createSha256, Sha256 } from "../../src/encoding/sha256.js";
 import { completionOf } from "../../src/http/stored-response.js";
 import fc from "../fast-check.js";
-import { Memory } from "./memory.js";
+import { MemoryBackend } from "./memory.js";
 
+// Unit tests of the HTTP middleware's parts: keys, paths, stored headers, body buffering and options.
 function view(target: string, headers: Readonly<Record<string, readonly string[]>> = {}): RequestView {
   return { method: "POST", target, joinsLines: false, lines: (name) => headers[name] ?? [] };
 }
 
-// As TestKeyHeader in Go.
+// The Go middleware tests the same cases. An empty key means that the header is invalid.
 it.each<[string, string]>([
   ['"8e03978e-40d5"', "8e03978e-40d5"], ["8e03978e-40d5", "8e03978e-40d5"], [' "a" ', "a"], ['"a\\"b\\\\c"', 'a"b\\c'],
   ['a"b\\c', 'a"b\\c'], ["a, b", "a, b"], ["k".repeat(255), "k".repeat(255)], [`"${"k".repeat(255)}"`, "k".repeat(255)],
@@ -41,7 +42,7 @@ it("a key is the same quoted and bare", () => {
   );
 });
 
-// As TestKeyInBody in Go.
+// The Go middleware tests the same cases.
 it.each<[string, string, string]>([
   ["/id", '{"id":"order-7"}', "order-7"], ["/id", '{"id":1042}', "1042"], ["/id", ' { "id" : -7 } ', "-7"],
   ["/id", '{"id":123456789012345678901234567890}', "123456789012345678901234567890"], ["/id", '{"id":"ü"}', "ü"],
@@ -61,12 +62,12 @@ it.each<[string, string, string]>([
   expect(found.found === "KEY" ? found.key : found.found).toBe(key);
 }); // prettier-ignore
 
-it("bytes that are no UTF-8 have no key", async () => {
+it("a body that is not UTF-8 has an invalid key", async () => {
   const body = Uint8Array.from([...utf8('{"id":"'), 0xff, ...utf8('"}')]);
   expect((await pointerKey("/id").extract(view("/"), undefined, body)).found).toBe("INVALID");
 });
 
-it("composite keys keep their parts", async () => {
+it("a composite key length-prefixes its parts, and fails if any part does", async () => {
   const source = compositeKey<unknown>(headerKey("X-Shop"), pointerKey("/id"));
   const get = async (shop: string, body: string): Promise<unknown> => source.extract(view("/", { "X-Shop": [shop] }), undefined, utf8(body));
   expect(await get("ab", '{"id":"c"}')).toStrictEqual({ found: "KEY", key: "2:ab1:c" });
@@ -76,17 +77,18 @@ it("composite keys keep their parts", async () => {
   expect(source).toMatchObject({ needsBody: true, header: "" });
 });
 
-it("an empty key of a function would be everybody's", async () => {
-  const of = async (f: () => string | undefined): Promise<unknown> => customKey(f).extract(view("/"), undefined, new Uint8Array());
-  expect(await of(() => "")).toMatchObject({ found: "MISSING" });
-  expect(await of(() => undefined)).toMatchObject({ found: "MISSING" });
-  expect(await of(() => "\ud800")).toMatchObject({ found: "INVALID" });
-  expect(await of(() => { throw new Error("no") })).toStrictEqual({ found: "INVALID", detail: "no" });
-  expect(await of(() => JSON.parse("9007199254740993") as string)).toMatchObject({ found: "INVALID" });
-  expect(await of(() => "k")).toStrictEqual({ found: "KEY", key: "k" });
+it("a custom key function cannot return an empty or malformed key", async () => {
+  const keyFrom = async (f: () => string | undefined): Promise<unknown> =>
+    customKey(f).extract(view("/"), undefined, new Uint8Array());
+  expect(await keyFrom(() => "")).toMatchObject({ found: "MISSING" });
+  expect(await keyFrom(() => undefined)).toMatchObject({ found: "MISSING" });
+  expect(await keyFrom(() => "\ud800")).toMatchObject({ found: "INVALID" });
+  expect(await keyFrom(() => { throw new Error("no") })).toStrictEqual({ found: "INVALID", detail: "no" });
+  expect(await keyFrom(() => JSON.parse("9007199254740993") as string)).toMatchObject({ found: "INVALID" });
+  expect(await keyFrom(() => "k")).toStrictEqual({ found: "KEY", key: "k" });
 });
 
-// The same function of what was sent as net/url's EscapedPath.
+// The results match EscapedPath in Go's net/url.
 it.each<[string, string]>([
   ["/orders?x=1", "/orders"], ["/a%2Fb/%c3%BC", "/a%2Fb/%c3%BC"], ["/a|b", "/a%7Cb"], ["/a|%2F", "/a%7C/"], ["/!(x)'[]*", "/!(x)'[]*"],
   ["/!|", "/%21%7C"], ["http://host:80/p?q", "/p"], ["/\u00c3\u00bc", "/%C3%BC"], ["/a#b", "/a%23b"], ["/", "/"], ["*", "*"],
@@ -94,7 +96,7 @@ it.each<[string, string]>([
   expect(pathOf(view(target))).toBe(path);
 }); // prettier-ignore
 
-it("event IDs are Go's, and stay apart", async () => {
+it("event IDs match Go's, and length prefixes keep their parts distinct", async () => {
   const sum = createHash("sha256").update("4:acme4:POST7:/orders2:k1").digest("hex");
   expect(await eventId("acme", "POST", "/orders", "k1")).toBe(`http/v1/${sum}`);
   expect(await eventId("acmeP", "OST", "/orders", "k1")).not.toBe(`http/v1/${sum}`);
@@ -115,7 +117,7 @@ it.each([
   );
 });
 
-it("forms keep any byte, and are Go's", () => {
+it("form encoding matches Go's, and round-trips any byte", () => {
   expect(encodeForm(new Map([["X-B", ["b c", "é"]], ["Location", ["/o?a=b&c;d~-_."]]]))).toBe("Location=%2Fo%3Fa%3Db%26c%3Bd~-_.&X-B=b+c&X-B=%E9");
   const byte = fc.string({ unit: fc.integer({ min: 0, max: 255 }).map((c) => String.fromCharCode(c)) });
   fc.assert(
@@ -128,44 +130,49 @@ it("forms keep any byte, and are Go's", () => {
 });
 
 describe("headers", () => {
-  it("have canonical names", () => {
+  it("canonicalName capitalizes valid names as Go does", () => {
     expect(["etag", "WWW-authenticate", "x--y", "a b"].map(canonicalName)).toStrictEqual(["Etag", "Www-Authenticate", "X--Y", "a b"]);
   });
-  it("are a handler's when it changed them", () => {
+  it("changedHeaders returns those that the handler added or changed", () => {
     const before = new Map([["A", ["1"]], ["B", ["1"]], ["C", ["1"]]]);
     expect([...changedHeaders(before, new Map([["A", ["1"]], ["B", ["1", "2"]], ["D", ["1"]]])).keys()]).toStrictEqual(["B", "D"]);
   });
-  it("are exposed once", () => {
+  it("addToList skips names that are already listed", () => {
     const lines = new Map([["Access-Control-Expose-Headers", ["X, link"]]]);
     addToList(lines, "Access-Control-Expose-Headers", ["Link", "Y"]);
     expect(lines.get("Access-Control-Expose-Headers")).toStrictEqual(["X, link, Y"]);
   });
 });
 
-const options = { backend: new Memory(), consumer: "orders", principal: () => "acme" };
+const options = { backend: new MemoryBackend(), consumer: "orders", principal: () => "acme" };
 
-it("more header than has room loses the least of it", () => {
-  const s = settingsOf(options, 999);
+it("stored headers that exceed the metadata limit lose the longest one", () => {
+  const settings = settingsOf(options, 999);
   const headers = new Map([
     ["Location", [`/${"l".repeat(500)}`]],
     ["X-Long", ["l".repeat(2900)]],
     ["X-Short", ["s"]],
     ["Content-Type", [`text/${"t".repeat(300)}`]],
   ]);
-  const made = { status: 200, headers, body: new Uint8Array(), tooLarge: undefined, streaming: false };
-  const { completion, dropped: left } = completionOf(s, made, new Date(1e12 + 7));
-  expect(left).toStrictEqual(["X-Long"]);
+  const response = { status: 200, headers, body: new Uint8Array(), tooLarge: undefined, streaming: false };
+  const { completion, dropped } = completionOf(settings, response, new Date(1e12 + 7));
+  expect(dropped).toStrictEqual(["X-Long"]);
   expect(completion.contentType).toBeUndefined();
   expect([...(decodeForm(completion.metadata?.["http-header"] ?? "")?.keys() ?? [])]).toStrictEqual(["Content-Type", "Location", "X-Short"]);
   expect(completion.metadata).toMatchObject({ "http-status": "200", "http-expires": "2001-09-09T01:46:40Z" });
 });
 
-it.each(["text/plain\r\nx", "text/\x00", "text/\x7f", "text/\xff", "t".repeat(256)])("the content type %j is not the result's", (type) => {
-  const made = { status: 200, headers: new Map([["Content-Type", [type]]]), body: new Uint8Array(), tooLarge: undefined, streaming: false };
-  expect(completionOf(settingsOf(options, 999), made, undefined).completion.contentType).toBeUndefined();
-});
+it.each(["text/plain\r\nx", "text/\x00", "text/\x7f", "text/\xff", "t".repeat(256)])(
+  "the invalid content type %j is not stored as the result's content type",
+  (type) => {
+    const response = {
+      status: 200, headers: new Map([["Content-Type", [type]]]), body: new Uint8Array(), tooLarge: undefined, streaming: false,
+    };
+    expect(completionOf(settingsOf(options, 999), response, undefined).completion.contentType).toBeUndefined();
+  },
+);
 
-it("a status means what it means in Go", () => {
+it("a status stores, rejects or releases the key as it does in Go", () => {
   const rules = (serverErrors: ServerErrors) => ({ serverErrors, finalStatuses: [], retryStatuses: [] });
   for (const status of [401, 403, 408, 409, 425, 429]) expect(keyAction(status, rules("REPLAY"))).toBe("RELEASED");
   for (const status of [200, 204, 303, 399]) expect(keyAction(status, rules("LEAVE"))).toBe("STORED");
@@ -173,38 +180,39 @@ it("a status means what it means in Go", () => {
   expect((["LEAVE", "RELEASE", "REPLAY"] as const).map((p) => keyAction(500, rules(p)))).toStrictEqual(["LEFT", "RELEASED", "REJECTED"]);
 });
 
-describe("held", () => {
+describe("BodyBuffer", () => {
   const bytes = (n: number): Uint8Array => new Uint8Array(n).fill(98);
-  it("holds as much as it may", () => {
-    const held = new BodyBuffer(10);
-    expect([held.append(bytes(4)), held.append(bytes(6))]).toStrictEqual(["BUFFERED", "BUFFERED"]);
-    expect(held.response(200, new Map())).toMatchObject({ tooLarge: undefined, streaming: false, body: bytes(10) });
+  it("buffers a body up to its limit", () => {
+    const buffer = new BodyBuffer(10);
+    expect([buffer.append(bytes(4)), buffer.append(bytes(6))]).toStrictEqual(["BUFFERED", "BUFFERED"]);
+    expect(buffer.response(200, new Map())).toMatchObject({ tooLarge: undefined, streaming: false, body: bytes(10) });
   });
-  it("sends all of what is too large but the last byte of a declared length", () => {
-    const held = new BodyBuffer(10);
-    expect(held.append(bytes(11))).toBe("FULL");
-    expect(held.stream(13)).toStrictEqual({ first: bytes(11), declared: 13 });
-    expect(held.append(bytes(3))).toBe("EXCESS");
-    expect(held.complete).toBe(false);
-    expect(held.append(bytes(2))).toStrictEqual(bytes(1));
-    expect([held.lastByte, held.complete]).toStrictEqual([bytes(1), true]);
+  it("streams an oversized body, but holds back the last byte of a declared length", () => {
+    const buffer = new BodyBuffer(10);
+    expect(buffer.append(bytes(11))).toBe("FULL");
+    expect(buffer.stream(13)).toStrictEqual({ first: bytes(11), declared: 13 });
+    expect(buffer.append(bytes(3))).toBe("EXCESS");
+    expect(buffer.complete).toBe(false);
+    expect(buffer.append(bytes(2))).toStrictEqual(bytes(1));
+    expect([buffer.lastByte, buffer.complete]).toStrictEqual([bytes(1), true]);
     const sha256 = createHash("sha256").update(bytes(13)).digest("hex");
-    expect(held.response(200, new Map())).toMatchObject({ tooLarge: { size: 13, sha256 }, streaming: true });
+    expect(buffer.response(200, new Map())).toMatchObject({ tooLarge: { size: 13, sha256 }, streaming: true });
   });
-  it("keeps what is streamed, as long as there is room", () => {
-    const held = new BodyBuffer(10);
-    held.append(bytes(4));
-    expect(held.stream(3)).toStrictEqual({ first: bytes(4), declared: -1 }); // a lie
-    expect(held.append(bytes(6))).toStrictEqual(bytes(6));
-    expect(held.response(200, new Map()).body).toStrictEqual(bytes(10));
+  it("also keeps a streamed body that fits", () => {
+    const buffer = new BodyBuffer(10);
+    buffer.append(bytes(4));
+    // The declared length is too small, so it is ignored.
+    expect(buffer.stream(3)).toStrictEqual({ first: bytes(4), declared: -1 });
+    expect(buffer.append(bytes(6))).toStrictEqual(bytes(6));
+    expect(buffer.response(200, new Map()).body).toStrictEqual(bytes(10));
   });
-  it("reads what headers say", () => {
+  it("declaredLength and isStreamType parse their headers", () => {
     expect(["7", "", "7, 7", "-1", "x"].map(declaredLength)).toStrictEqual([7, -1, -1, -1, -1]);
     expect(["text/event-stream; charset=utf-8", "TEXT/event-stream", "text/event-streams"].map(isStreamType)).toStrictEqual([true, true, false]);
   });
 });
 
-it("faults of options are reported together", () => {
+it("one error lists every invalid option", () => {
   const bad = {
     backend: undefined, consumer: "a b", key: pointerKey("id"), methods: ["post"], fingerprint: { scheme: "", content: () => new Uint8Array() },
     waitMs: 60_000, leaseMs: 1, requestBytesMax: -1, responseBytesMax: 1 << 20, serverErrors: "x", allowHeaders: ["set-cookie"],

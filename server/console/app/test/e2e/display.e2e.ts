@@ -1,13 +1,13 @@
 import { beforeAll, describe, expect, test } from "vitest";
 import { Outcome } from "../../src/gen/warifu/v1/claim_pb";
-import { mustBeReadable } from "./readable";
-import { sendStories } from "./stories";
-import { newWorld, Visitor, type World } from "./world";
+import { expectAccessible } from "./accessibility";
+import { sendScenarios } from "./scenarios";
+import { startTestbed, Visitor, type Testbed } from "./testbed";
 
-let world: World;
+let testbed: Testbed;
 beforeAll(async () => {
-  world = await newWorld({ args: ["--public-path", "/a/warifu"] });
-  const { claims } = world.api();
+  testbed = await startTestbed({ args: ["--public-path", "/a/warifu"] });
+  const { claims } = testbed.api();
   for (let i = 0; i < 50; i++) {
     const attemptId = crypto.randomUUID();
     const { grant } = await claims.claim({ consumer: "orders", eventId: `order-${i}`, attemptId, lease: { seconds: 600n } });
@@ -21,8 +21,8 @@ beforeAll(async () => {
       });
     }
   }
-  await sendStories(world, (story) => ({ consumer: `story-${story}`, eventId: "story" }));
-  return () => world.stop();
+  await sendScenarios(testbed, (scenario) => ({ consumer: `story-${scenario}`, eventId: "story" }));
+  return () => testbed.stop();
 });
 
 const views = [
@@ -43,86 +43,86 @@ const views = [
   "usage",
   "audit",
 ];
-/** One page of each kind: a list, prose with blocks and tables, a reference, what a search finds. */
+/** One docs page of each kind: a list, prose with code and tables, a reference and search results. */
 const documents = ["", "policies", "reference/errors", "search?q=lease"];
 const sizes = [
   { width: 1280, height: 800 },
   { width: 390, height: 844 },
 ] as const;
 
-describe.each(sizes)("at $width pixels, below a path", (size) => {
-  test("every view is readable in the light and in the dark", async () => {
-    const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`, size);
-    await visitor.signIn(world.server.apiKey);
+describe.each(sizes)("at $width pixels, under a path prefix", (size) => {
+  test("every view passes the accessibility checks in light and dark mode", async () => {
+    const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`, size);
+    await visitor.signIn(testbed.server.apiKey);
     for (const view of views) {
-      await mustBeReadable(visitor, view, `${size.width}`);
+      await expectAccessible(visitor, view, `${size.width}`);
     }
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
   test("the navigation and a key's actions are on the screen", async () => {
-    const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`, size);
+    const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`, size);
     const { page } = visitor;
-    await visitor.signIn(world.server.apiKey, "claims");
+    await visitor.signIn(testbed.server.apiKey, "claims");
     if (size.width < 768) await page.getByRole("button", { name: "Navigation" }).click();
     await page.getByRole("link", { name: "API keys" }).click();
     for (const name of ["Rotate…", "Revoke…"]) {
       const box = await page.getByRole("button", { name }).first().boundingBox();
       expect(box === null ? Infinity : box.x + box.width, name).toBeLessThanOrEqual(size.width);
     }
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 
-  test("the platform's views and the documents are readable too", async () => {
-    const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`, size);
-    await visitor.signIn(await world.platformKey());
+  test("the platform views and the docs pass the accessibility checks", async () => {
+    const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`, size);
+    await visitor.signIn(await testbed.platformKey());
     await visitor.page.getByRole("heading", { name: "Retention sweeps" }).waitFor();
     for (const view of ["overview", "tenants", "events?id=story", ...documents.map((page) => `../docs/${page}`)]) {
-      await mustBeReadable(visitor, view, `platform-${size.width}`);
+      await expectAccessible(visitor, view, `platform-${size.width}`);
     }
-    await visitor.leave();
+    await visitor.expectNoErrorsAndClose();
   });
 });
 
-test("the audit log's time is in its address", async () => {
-  const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`);
+test("the audit log's time range is kept in the URL", async () => {
+  const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "audit?days=30");
+  await visitor.signIn(testbed.server.apiKey, "audit?days=30");
   const field = page.getByLabel("Time range").first();
   expect(await field.inputValue()).toBe("Last 30 days");
   await field.click();
   await page.getByRole("option", { name: "All time", exact: true }).click();
   await page.waitForURL(/days=all/);
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });
 
-test("light or dark is chosen before anything is drawn", async () => {
-  const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`);
+test("the color scheme is applied before the application's scripts load", async () => {
+  const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`);
   const { page } = visitor;
   await page.addInitScript(() => localStorage.setItem("mantine-color-scheme-value", "dark"));
   await page.route("**/assets/*.js", (route) => route.abort());
   await page.goto(visitor.base, { waitUntil: "domcontentloaded" });
   expect(await page.evaluate(() => document.documentElement.getAttribute("data-mantine-color-scheme"))).toBe("dark");
-  await visitor.context.close(); // its scripts were kept away, which it complains about
+  await visitor.context.close(); // skips the error check, because the blocked scripts log errors
 });
 
-test("paused is paused, also when one comes back", async () => {
-  const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`);
+test("paused auto-refresh sends no request, even on focus or reconnect", async () => {
+  const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`);
   const { page } = visitor;
   await page.addInitScript(() => localStorage.setItem("warifu-refresh", "5000"));
   await page.clock.install();
-  await visitor.signIn(world.server.apiKey, "claims");
+  await visitor.signIn(testbed.server.apiKey, "claims");
   await page.getByText("order-0", { exact: true }).waitFor();
-  await Promise.all([page.waitForRequest(/ListClaims/), page.clock.runFor(5000)]); // by itself
+  await Promise.all([page.waitForRequest(/ListClaims/), page.clock.runFor(5000)]); // the automatic refresh
   await page.keyboard.press("p");
   await page.getByRole("button", { name: "Auto-refresh: Paused" }).waitFor();
-  const asked: string[] = [];
-  page.on("request", (request) => asked.push(request.url()));
+  const requests: string[] = [];
+  page.on("request", (request) => requests.push(request.url()));
   // Requests are reported in order, so all earlier ones are known once this one has a response.
   const marker = `${visitor.base}icon.svg`;
   const flush = (): Promise<boolean> => page.evaluate(async (url) => (await fetch(url)).ok, marker);
   await flush();
-  asked.length = 0;
+  requests.length = 0;
   await page.evaluate(() => {
     window.dispatchEvent(new Event("focus"));
     document.dispatchEvent(new Event("visibilitychange"));
@@ -130,14 +130,14 @@ test("paused is paused, also when one comes back", async () => {
   });
   await page.clock.runFor(6000); // longer than the refresh interval
   await flush();
-  expect(asked).toEqual([marker]);
-  await visitor.leave();
+  expect(requests).toEqual([marker]);
+  await visitor.expectNoErrorsAndClose();
 });
 
-test("keys find the way", async () => {
-  const visitor = await Visitor.at(world, `${world.server.url}/a/warifu/console/`);
+test("keyboard shortcuts select and open a claim, show help and run a command", async () => {
+  const visitor = await Visitor.at(testbed, `${testbed.server.url}/a/warifu/console/`);
   const { page } = visitor;
-  await visitor.signIn(world.server.apiKey, "claims");
+  await visitor.signIn(testbed.server.apiKey, "claims");
   await page.getByText("order-0", { exact: true }).waitFor();
   await page.keyboard.press("j");
   await page.keyboard.press("j");
@@ -155,5 +155,5 @@ test("keys find the way", async () => {
   await page.getByRole("button", { name: "Audit log" }).or(page.getByText("Audit log")).last().waitFor();
   await page.keyboard.press("Enter");
   await page.getByRole("heading", { name: "Audit log" }).waitFor();
-  await visitor.leave();
+  await visitor.expectNoErrorsAndClose();
 });

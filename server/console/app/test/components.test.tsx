@@ -20,7 +20,7 @@ import { OverviewService } from "../src/gen/warifu/v1/overview_pb";
 import { ServersPanel } from "../src/platform/ServersPanel";
 import { CapacityView } from "../src/capacity/CapacityView";
 import { PlanService, type PlanCapacityRequest } from "../src/gen/warifu/v1/plan_pb";
-import { draw, owner } from "./render";
+import { renderWithServer, ownerSession } from "./render";
 
 beforeEach(() => localStorage.clear());
 afterEach(() => {
@@ -28,11 +28,11 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-const hostile = '"><img src=x onerror=alert(1)>\u202e';
+const hostileText = '"><img src=x onerror=alert(1)>\u202e';
 
 const inDoubt = create(ClaimRecordSchema, {
   consumer: "orders",
-  eventId: hostile,
+  eventId: hostileText,
   state: State.IN_DOUBT,
   attempt: 1,
   fence: 9_007_199_254_740_993n,
@@ -42,18 +42,18 @@ const inDoubt = create(ClaimRecordSchema, {
 
 const completed = create(ClaimRecordSchema, {
   consumer: "orders",
-  eventId: hostile,
+  eventId: hostileText,
   attempt: 1,
   state: State.COMPLETED,
   result: { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode('{"id": 12345678901234567890}') },
 });
 
-const which = { consumer: "orders", eventId: hostile };
+const claimId = { consumer: "orders", eventId: hostileText };
 
-describe("a claim", () => {
-  test("is shown as text, and resolved as it was looked at", async () => {
+describe("the claim drawer", () => {
+  test("escapes the event ID, and sends the displayed fence and state with a resolution", async () => {
     const sent: ResolveClaimRequest[] = [];
-    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
+    renderWithServer(<ClaimDrawer claimId={claimId} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: inDoubt }));
       router.rpc(ClaimAdminService.method.resolveClaim, (request) => {
         sent.push(request);
@@ -65,14 +65,14 @@ describe("a claim", () => {
     expect(screen.getAllByText("U+202E").length).toBeGreaterThan(0);
 
     fireEvent.click(screen.getByText("Allow retry…"));
-    const go = await screen.findByRole("button", { name: "Allow retry" });
-    expect(go).toHaveProperty("disabled", true);
+    const retryButton = await screen.findByRole("button", { name: "Allow retry" });
+    expect(retryButton).toHaveProperty("disabled", true);
     fireEvent.change(screen.getByLabelText(/Reason/), { target: { value: "the bank has no payment" } });
-    fireEvent.click(go);
+    fireEvent.click(retryButton);
     await waitFor(() => expect(sent).toHaveLength(1));
     expect(sent[0]).toMatchObject({
       consumer: "orders",
-      eventId: hostile,
+      eventId: hostileText,
       resolution: Resolution.RETRY,
       expectedFence: 9_007_199_254_740_993n,
       expectedState: State.IN_DOUBT,
@@ -80,32 +80,32 @@ describe("a claim", () => {
     });
   });
 
-  test("has its numbers as they were written, unless results are hidden", async () => {
-    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
+  test("shows large JSON numbers exactly, and hides results in privacy mode", async () => {
+    renderWithServer(<ClaimDrawer claimId={claimId} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: completed }));
     });
     await screen.findByText("12345678901234567890");
     cleanup();
     localStorage.setItem("warifu-privacy", "true");
-    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
+    renderWithServer(<ClaimDrawer claimId={claimId} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => ({ record: completed }));
     });
     await screen.findByText(/Results are hidden/);
     expect(screen.queryByText("12345678901234567890")).toBeNull();
   });
 
-  test("is decided about by nobody who may not", async () => {
-    draw(
-      <ClaimDrawer claimId={which} onClose={() => undefined} />,
+  test("offers no resolution to a read-only key", async () => {
+    renderWithServer(
+      <ClaimDrawer claimId={claimId} onClose={() => undefined} />,
       (router) => router.rpc(ClaimService.method.lookup, () => ({ record: inDoubt })),
-      { ...owner, scopes: ["read"] },
+      { ...ownerSession, scopes: ["read"] },
     );
     await screen.findByText(/returns IN_DOUBT/);
     expect(screen.queryByText(/Allow retry/)).toBeNull();
   });
 
-  test("that cannot be read says why, with what the log knows it by", async () => {
-    draw(<ClaimDrawer claimId={which} onClose={() => undefined} />, (router) => {
+  test("shows a failed lookup's message, code and request ID", async () => {
+    renderWithServer(<ClaimDrawer claimId={claimId} onClose={() => undefined} />, (router) => {
       router.rpc(ClaimService.method.lookup, () => {
         throw new ConnectError("this key may not read", Code.PermissionDenied, undefined, [
           { desc: ErrorInfoSchema, value: { reason: Reason.PERMISSION_DENIED, requestId: "abcd-17", notApplied: true } },
@@ -118,9 +118,9 @@ describe("a claim", () => {
   });
 });
 
-test("a key that is rotated is shown once, and the same change when it is sent again", async () => {
+test("a key rotation reuses its change ID on retry, and shows the secret once", async () => {
   const sent: RotateKeyRequest[] = [];
-  draw(<KeysView />, (router) => {
+  renderWithServer(<KeysView />, (router) => {
     router.rpc(TenantAdminService.method.listKeys, () => ({ keys: [{ id: "old-key", scopes: ["claim"], version: 3n }] }));
     router.rpc(TenantAdminService.method.rotateKey, (request) => {
       sent.push(request);
@@ -146,32 +146,32 @@ test("a key that is rotated is shown once, and the same change when it is sent a
   await waitFor(() => expect(screen.queryByText("wf_live_secret")).toBeNull());
 });
 
-test("signing in sends the key once and keeps it nowhere", async () => {
+test("signing in sends the trimmed key and does not store it in the browser", async () => {
   const good = JSON.stringify({ key: "wf_good" });
-  const asked = vi.fn((_: string, init: RequestInit) =>
+  const fetchMock = vi.fn((_: string, init: RequestInit) =>
     Promise.resolve(
-      init.body === good ? Response.json(owner) : Response.json({ message: "this key is not valid" }, { status: 401 }),
+      init.body === good ? Response.json(ownerSession) : Response.json({ message: "this key is not valid" }, { status: 401 }),
     ),
   );
-  vi.stubGlobal("fetch", asked);
+  vi.stubGlobal("fetch", fetchMock);
   const signedIn = vi.fn();
-  draw(<SignIn onSignedIn={signedIn} />, () => undefined);
+  renderWithServer(<SignIn onSignedIn={signedIn} />, () => undefined);
   const field = screen.getByLabelText(/API key/);
   fireEvent.change(field, { target: { value: "wf_bad" } });
   fireEvent.click(screen.getByRole("button", { name: "Sign in" }));
   await screen.findByText("this key is not valid");
   fireEvent.change(field, { target: { value: " wf_good " } });
   fireEvent.click(screen.getByRole("button", { name: "Sign in" }));
-  await waitFor(() => expect(signedIn).toHaveBeenCalledWith(owner));
+  await waitFor(() => expect(signedIn).toHaveBeenCalledWith(ownerSession));
   expect(field).toHaveProperty("value", "");
   expect(JSON.stringify([Object.entries(localStorage), Object.entries(sessionStorage)])).not.toContain("wf_");
-  expect(asked).toHaveBeenCalledTimes(2);
+  expect(fetchMock).toHaveBeenCalledTimes(2);
 });
 
-describe("a plan of capacity", () => {
-  test("says what it rests on, and is made from somebody's own measurement", async () => {
+describe("the capacity planner", () => {
+  test("shows the basis of its figures, and accepts an uploaded measurement", async () => {
     const sent: PlanCapacityRequest[] = [];
-    draw(<CapacityView />, (router) => {
+    renderWithServer(<CapacityView />, (router) => {
       router.rpc(PlanService.method.planCapacity, (request) => {
         sent.push(request);
         return {
@@ -198,7 +198,7 @@ describe("a plan of capacity", () => {
       expect(screen.getByText(text)).toBeDefined();
     expect(screen.getByText("Based on the built-in load test")).toBeDefined();
     const input = document.querySelector('input[type="file"]');
-    if (input === null) throw new Error("there is nowhere to give a file");
+    if (input === null) throw new Error("the view has no file input");
     fireEvent.change(input, { target: { files: [new File(['{"points": []}'], "plan.json")] } });
     await waitFor(() => expect(new TextDecoder().decode(sent.at(-1)?.measurement)).toBe('{"points": []}'));
     expect(screen.getByText("Based on your load test")).toBeDefined();
@@ -207,9 +207,9 @@ describe("a plan of capacity", () => {
   });
 });
 
-describe("servers", () => {
-  test("one that is silent is said to be so, and two versions are noticed", async () => {
-    draw(<ServersPanel />, (router) => {
+describe("the servers panel", () => {
+  test("flags unresponsive servers and mixed versions, and escapes names", async () => {
+    renderWithServer(<ServersPanel />, (router) => {
       router.rpc(OverviewService.method.listServers, () => ({
         servers: [
           {
@@ -221,7 +221,7 @@ describe("servers", () => {
             claimsPerSecond: 2.25,
             p99Seconds: 0.004,
           },
-          { id: "server-2", name: hostile, version: "v2", silent: true, heard: { seconds: 45n } },
+          { id: "server-2", name: hostileText, version: "v2", silent: true, heard: { seconds: 45n } },
           { id: "server-3", draining: true },
         ],
       }));

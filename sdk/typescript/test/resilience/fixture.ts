@@ -1,4 +1,4 @@
-/** One scenario's fixture: a server whose clock stands still, a consumer of its own, and a count of effects. */
+/** One scenario's fixture: a memory server with a frozen clock, a dedicated consumer and a count of handler runs. */
 
 import { expect } from "vitest";
 import type { Claim, ClaimOptions, Client, Completion, Decision, ProtectedGrant, Result, WarifuEvent } from "../../src/index.js";
@@ -10,16 +10,16 @@ import { createMemoryServer } from "../../src/testing.js";
 export const leaseMs = 30_000;
 
 /** The claim of one decision. */
-type Of<D extends Decision> = Extract<Claim, { readonly decision: D }>;
+type ClaimWith<D extends Decision> = Extract<Claim, { readonly decision: D }>;
 
-export class Scene {
+export class Fixture {
   readonly server: MemoryServer = createMemoryServer();
   readonly client: Client = this.server.client();
   /** How many handlers of `do` ran. */
   effects = 0;
 
-  /** A handler that does nothing else. */
-  readonly count = (): void => {
+  /** A handler that only counts its run. */
+  readonly countEffect = (): void => {
     this.effects++;
   };
 
@@ -33,47 +33,47 @@ export class Scene {
     this.server.consumer(this.consumer, policy);
   }
 
-  /** Demands the decision. */
-  async claim<D extends Decision>(id: string, want: D, options?: ClaimOptions): Promise<Of<D>> {
+  /** Claims the event and asserts the decision. */
+  async claim<D extends Decision>(id: string, want: D, options?: ClaimOptions): Promise<ClaimWith<D>> {
     const got = await this.client.claim(this.event(id), options);
     expect([id, got.decision]).toEqual([id, want]);
-    return got as Of<D>; // it was just looked at
+    return got as ClaimWith<D>; // checked above
   }
 
-  async granted(id: string, options?: ClaimOptions): Promise<ProtectedGrant> {
+  async expectGrant(id: string, options?: ClaimOptions): Promise<ProtectedGrant> {
     return (await this.claim(id, "GRANTED", options)).grant;
   }
 
-  /** What a duplicate is given. */
-  async stored(id: string): Promise<string> {
+  /** Asserts that a claim is a duplicate, and returns the stored body. */
+  async replayedBody(id: string): Promise<string> {
     return textOf((await this.claim(id, "DUPLICATE")).stored);
   }
 
-  async done(id: string, body: string): Promise<ProtectedGrant> {
-    const grant = await this.granted(id);
+  async claimAndComplete(id: string, body: string): Promise<ProtectedGrant> {
+    const grant = await this.expectGrant(id);
     await this.client.complete(grant, { body });
     return grant;
   }
 
-  /** Runs a handler that counts itself, and throws what it is told to. */
-  do(id: string, fault?: Error, options?: ClaimOptions): Promise<Result> {
+  /** Calls `do` with a handler that counts its run, and then throws `error` if it is given. */
+  do(id: string, error?: Error, options?: ClaimOptions): Promise<Result> {
     return this.client.do(this.event(id), (): Completion => {
-      this.count();
-      if (fault instanceof Error) throw fault;
+      this.countEffect();
+      if (error instanceof Error) throw error;
       return { body: "done" };
     }, options);
   }
 }
 
-/** A text that has this in it, as the field of a batch's item has its name. */
-export function like(text: string): string {
+/** Matches a string that contains `text`. The field name of a batch item has a prefix. */
+export function containing(text: string): string {
   const matcher: unknown = expect.stringContaining(text);
-  return matcher as string; // it stands for one
+  return matcher as string;
 }
 
-/** Demands a `WarifuError` with these facts. */
-export async function refused(call: Promise<unknown>, facts: Partial<WarifuError>): Promise<void> {
+/** Asserts that `call` rejects with a `WarifuError` that has these fields. */
+export async function expectError(call: Promise<unknown>, fields: Partial<WarifuError>): Promise<void> {
   const error = await call.then(() => "no error", (e: unknown) => e);
   expect(error).toBeInstanceOf(WarifuError);
-  expect(error).toMatchObject(facts);
+  expect(error).toMatchObject(fields);
 }

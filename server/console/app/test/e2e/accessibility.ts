@@ -1,9 +1,9 @@
 import axe from "axe-core";
 import { expect } from "vitest";
-import { type Visitor } from "./world";
+import { type Visitor } from "./testbed";
 
 /** Checks a view in both colour schemes. Loading the page and axe costs more than a check, so both are loaded once. */
-export async function mustBeReadable(visitor: Visitor, view: string, variant: string): Promise<void> {
+export async function expectAccessible(visitor: Visitor, view: string, variant: string): Promise<void> {
   const { page } = visitor;
   await page.goto(visitor.base + view, { waitUntil: "load" });
   await page.getByRole("heading", { level: 1 }).first().waitFor();
@@ -23,6 +23,6 @@ export async function mustBeReadable(visitor: Visitor, view: string, variant: st
     expect.soft(violations, `${view}, ${colorScheme}`).toEqual([]);
     const wider = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
     expect.soft(wider, `${view} is wider than the window`).toBeLessThanOrEqual(0);
-    await visitor.picture(`${view.replace(/\W+/g, "-")}-${variant}-${colorScheme}`);
+    await visitor.screenshot(`${view.replace(/\W+/g, "-")}-${variant}-${colorScheme}`);
   }
 }

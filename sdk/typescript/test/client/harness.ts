@@ -1,4 +1,4 @@
-/** A client of a server in memory, and whatever goes wrong between the two. */
+/** A client connected to a memory server, with hooks that inject faults between them. */
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { DescMessage, MessageShape } from "@bufbuild/protobuf";
@@ -11,10 +11,10 @@ import { ErrorInfoSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { MemoryServer } from "../../src/testing/memory-server.js";
 import { createMemoryServer } from "../../src/testing/memory-server.js";
 
-/** The server's lease when nobody asks for another. */
+/** The server's default lease. */
 export const leaseMs = 30_000;
 
-/** A request under way; `hang` is for one that is never answered. */
+/** A request in flight. `hang` never responds, and rejects on timeout or abort. */
 export interface Request {
   readonly name: string;
   readonly message: unknown;
@@ -23,21 +23,22 @@ export interface Request {
   hang(): Promise<never>;
 }
 
-export class Scene {
+export class Harness {
   readonly server: MemoryServer = createMemoryServer();
   readonly client: Client;
-  readonly warned: string[] = [];
+  readonly warnings: string[] = [];
   /** All requests but the background ones, GetPolicy and Reconcile. */
   readonly requests: Request[] = [];
-  /** Before the server hears of it. */
-  before: (r: Request) => Promise<void> | void = () => undefined;
-  /** After it was applied. */
-  after: (r: Request) => Promise<void> | void = () => undefined;
-  /** Changes a reply on its way. */
-  edit: (reply: unknown, name: string) => void = () => undefined;
-  policy: (r: Request) => Promise<void> | void = () => undefined;
+  /** Runs before a request reaches the server. If it throws, nothing is applied. */
+  beforeRequest: (r: Request) => Promise<void> | void = () => undefined;
+  /** Runs after a request is applied. If it throws, the response is lost. */
+  afterRequest: (r: Request) => Promise<void> | void = () => undefined;
+  /** Modifies a response before the client sees it. */
+  editReply: (reply: unknown, name: string) => void = () => undefined;
+  /** Runs before each GetPolicy request. */
+  beforePolicy: (r: Request) => Promise<void> | void = () => undefined;
   /** Runs before each Reconcile request. */
-  reconcile: (request: ReconcileRequest) => void = () => undefined;
+  beforeReconcile: (request: ReconcileRequest) => void = () => undefined;
   reconciles = 0;
 
   constructor(options: ClientOptions = {}) {
@@ -45,25 +46,25 @@ export class Scene {
     const { transport, apiKey } = this.server;
     this.client = createClient({
       apiKey,
-      logger: { debug: () => undefined, warn: (message) => this.warned.push(message) },
+      logger: { debug: () => undefined, warn: (message) => this.warnings.push(message) },
       ...options,
       transport: {
         ...transport,
         unary: async (method, signal, timeoutMs, header, input, values) => {
           const message = create<DescMessage>(method.input, input);
           const r: Request = { name: method.name, message, signal, timeoutMs, hang: () => hang(signal, timeoutMs) };
-          if (method.name === "GetPolicy") await this.policy(r);
+          if (method.name === "GetPolicy") await this.beforePolicy(r);
           else if (method.name === "Reconcile") {
             this.reconciles++;
-            this.reconcile(message as ReconcileRequest);
+            this.beforeReconcile(message as ReconcileRequest);
           } else {
             this.requests.push(r);
-            await this.before(r);
+            await this.beforeRequest(r);
           }
           const reply = await transport.unary(method, signal, timeoutMs, header, input, values);
           if (method.name !== "GetPolicy" && method.name !== "Reconcile") {
-            await this.after(r);
-            this.edit(reply.message, method.name);
+            await this.afterRequest(r);
+            this.editReply(reply.message, method.name);
           }
           return reply;
         },
@@ -71,19 +72,19 @@ export class Scene {
     });
   }
 
-  count(name: string): number {
+  requestCount(name: string): number {
     return this.requests.filter((r) => r.name === name).length;
   }
 
-  /** The attempt IDs that claims came with. */
-  get attempts(): string[] {
+  /** The attempt ID of each claim that was sent. */
+  get attemptIds(): string[] {
     return this.claims.map((c) => c.attemptId);
   }
 
   /** All claims that were sent. */
   get claims(): ClaimRequest[] {
     return this.requests.flatMap((r) => {
-      // What a request of that name carries.
+      // The method name determines the message's type.
       if (r.name === "BatchClaim") return (r.message as BatchClaimRequest).items;
       return r.name === "Claim" ? [r.message as ClaimRequest] : [];
     });
@@ -93,7 +94,7 @@ export class Scene {
     return this.server.lookup("billing", id).state;
   }
 
-  async granted(id: string, options?: Parameters<Client["claim"]>[1]): Promise<ProtectedGrant> {
+  async claimGrant(id: string, options?: Parameters<Client["claim"]>[1]): Promise<ProtectedGrant> {
     return grantOf(await this.client.claim(event(id), options));
   }
 }
@@ -107,7 +108,7 @@ export function grantOf(claim: Claim): ProtectedGrant {
   return claim.grant;
 }
 
-/** Never answers; ends with the caller's patience, as transports do. */
+/** Rejects on timeout or abort, as a transport does when the server never responds. */
 function hang(signal: AbortSignal | undefined, timeoutMs: number | undefined): Promise<never> {
   return new Promise((_, reject) => {
     const timer = setTimeout(() => { reject(new ConnectError("the operation timed out", Code.DeadlineExceeded)); }, timeoutMs);
@@ -118,8 +119,8 @@ function hang(signal: AbortSignal | undefined, timeoutMs: number | undefined): P
   });
 }
 
-/** An error of the server. */
-export function refusal(
+/** Returns an error as the server sends it. */
+export function serverError(
   reason: Reason,
   info: Partial<MessageShape<typeof ErrorInfoSchema>> = {},
   code: Code = Code.Unavailable,
@@ -127,49 +128,49 @@ export function refusal(
   const { notApplied = false, retryAfter, requestId = "req-1" } = info;
   const value = create(ErrorInfoSchema, { reason, notApplied, requestId, ...(retryAfter !== undefined && { retryAfter }) });
   const error = new ConnectError("told by the server", code);
-  error.details.push({ type: ErrorInfoSchema.typeName, value: toBinary(ErrorInfoSchema, value) }); // as it is received
+  error.details.push({ type: ErrorInfoSchema.typeName, value: toBinary(ErrorInfoSchema, value) }); // in its wire form
   return error;
 }
 
 export function unavailable(notApplied: boolean): ConnectError {
-  return refusal(Reason.STORE_UNAVAILABLE, { notApplied });
+  return serverError(Reason.STORE_UNAVAILABLE, { notApplied });
 }
 
-/** Fails the first `n` times. */
-export function failing(n: number, error: () => Error): () => void {
+/** Returns a hook that throws on its first `n` calls. */
+export function failTimes(n: number, error: () => Error): () => void {
   let left = n;
   return () => {
     if (left-- > 0) throw error();
   };
 }
 
-/** Lets everything happen that needs no time. */
-export function settle(): Promise<unknown> {
+/** Runs pending callbacks without advancing time. */
+export function flushPending(): Promise<unknown> {
   return vi.advanceTimersByTimeAsync(0);
 }
 
-/** What the work threw, after as much time as it took. */
-export async function thrown(work: Promise<unknown>): Promise<WarifuError> {
-  const error = await ended(work.then(() => new Error("it did not throw"), (e: unknown) => e));
+/** Advances fake time until `work` rejects, and returns its WarifuError. */
+export async function errorFrom(work: Promise<unknown>): Promise<WarifuError> {
+  const error = await runTimersUntil(work.then(() => new Error("expected an error, but the call succeeded"), (e: unknown) => e));
   if (error instanceof WarifuError) return error;
   throw error;
 }
 
-/** Waits for work in simulated time. */
-export async function ended<T>(work: Promise<T>, mostMs = 600_000): Promise<T> {
+/** Advances fake time until `work` settles, for at most `limitMs`. */
+export async function runTimersUntil<T>(work: Promise<T>, limitMs = 600_000): Promise<T> {
   const none = Symbol();
   let result: T | typeof none = none;
   const done = work.then((r) => (result = r));
   done.catch(() => undefined);
-  for (let ms = 0; ms <= mostMs && result === none; ms += 50) {
+  for (let ms = 0; ms <= limitMs && result === none; ms += 50) {
     const failed = await Promise.race([done.then(() => undefined, (e: unknown) => ({ e })), vi.advanceTimersByTimeAsync(50)]);
     if (typeof failed === "object" && "e" in failed) throw failed.e;
   }
-  if (result === none) throw new Error("it goes on");
+  if (result === none) throw new Error("still pending after the time limit");
   return result;
 }
 
-/** Compares some fields of an error. */
-export function like(facts: Partial<WarifuError>): unknown {
-  return expect.objectContaining(facts);
+/** Matches an object that has these fields. */
+export function errorWith(fields: Partial<WarifuError>): unknown {
+  return expect.objectContaining(fields);
 }

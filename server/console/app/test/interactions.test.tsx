@@ -17,7 +17,7 @@ import { differences, draftOf, invalidFields, metadataDifferences, policyOf } fr
 import { ConsumerPolicySchema, TenantAdminService } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
 import { formatTimeOfDay } from "../src/format/time";
-import { draw, owner } from "./render";
+import { renderWithServer, ownerSession } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({
   ...(await real()),
@@ -30,30 +30,30 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-describe("an address", () => {
+describe("the URL's query string", () => {
   test.each([["007"], ["1e3"], ["true"], ["null"], ['{"a":1}'], ["[1]"], [" x&y=z#é"], ["a+b %20"]])(
-    "keeps %j as it was written",
+    "round-trips %j as a string",
     (id) => {
       expect(parseSearch(stringifySearch({ open: id }))).toEqual({ open: id });
       expect(parseSearch(`?open=${encodeURIComponent(id)}`)).toEqual({ open: id });
     },
   );
 
-  test("has what is given, and nothing else", () => {
+  test("omits undefined and empty values", () => {
     expect(stringifySearch({ a: undefined, b: "", c: 3 })).toBe("?c=3");
     expect(stringifySearch({})).toBe("");
   });
 });
 
-describe("refreshing", () => {
+describe("automatic refresh", () => {
   const pages = (n: number): { state: { data: { pages: unknown[] } } } => ({ state: { data: { pages: Array(n).fill(0) } } });
 
-  test("is what is chosen, and nothing comes by itself that was not asked to", () => {
+  test("is off by default on window focus and on reconnect", () => {
     const { queries } = newQueryClient().getDefaultOptions();
     expect([queries?.refetchOnWindowFocus, queries?.refetchOnReconnect]).toEqual([false, false]);
   });
 
-  test("leaves long lists alone", () => {
+  test("stops for lists with many pages or many scanned records", () => {
     const on = listRefreshOptions(5000);
     expect([on.refetchInterval(pages(maxAutoRefreshPages)), on.refetchOnWindowFocus(pages(1))]).toEqual([5000, true]);
     expect([on.refetchInterval(pages(maxAutoRefreshPages + 1)), on.refetchOnReconnect(pages(maxAutoRefreshPages + 1))]).toEqual([
@@ -65,43 +65,49 @@ describe("refreshing", () => {
   });
 });
 
-test("the time of day is in the zone that is chosen", () => {
+test("the time of day is shown in the selected zone", () => {
   expect(formatTimeOfDay(0, "UTC")).toBe("00:00:00 UTC");
   expect(formatTimeOfDay(0, "local")).not.toContain("UTC");
 });
 
-describe("signing out", () => {
-  const answers = (del: () => Promise<Response>, get: () => Promise<Response>): void => {
+describe("signing out leaves the page only if the session has ended", () => {
+  const stubSessionApi = (del: () => Promise<Response>, get: () => Promise<Response>): void => {
     vi.stubGlobal("fetch", (_: string, init: RequestInit) => (init.method === "DELETE" ? del() : get()));
   };
 
   test.each([
-    ["it worked", () => Promise.resolve(new Response(null, { status: 204 })), () => Promise.reject(new Error("not asked")), true],
     [
-      "the store is away, and the cookie is gone",
+      "the DELETE succeeds", () => Promise.resolve(new Response(null, { status: 204 })),
+      () => Promise.reject(new Error("not asked")), true,
+    ],
+    [
+      "the store is unavailable, but the cookie is cleared",
       () => Promise.resolve(Response.json({ message: "m" }, { status: 503 })),
       () => Promise.resolve(new Response(null, { status: 401 })),
       true,
     ],
-    ["nobody answered", () => Promise.reject(new TypeError("network")), () => Promise.reject(new TypeError("network")), false],
     [
-      "something in front refused",
-      () => Promise.resolve(new Response("", { status: 502 })),
-      () => Promise.resolve(Response.json(owner)),
+      "the network is down", () => Promise.reject(new TypeError("network")), () => Promise.reject(new TypeError("network")),
       false,
     ],
-  ])("%s", async (_, del, get, left) => {
-    answers(del, get);
+    [
+      "a proxy fails the DELETE, and the session remains",
+      () => Promise.resolve(new Response("", { status: 502 })),
+      () => Promise.resolve(Response.json(ownerSession)),
+      false,
+    ],
+  ])("%s", async (_, del, get, leaves) => {
+    stubSessionApi(del, get);
     const leave = vi.fn();
     await endSession(leave);
-    expect(leave).toHaveBeenCalledTimes(left ? 1 : 0);
+    expect(leave).toHaveBeenCalledTimes(leaves ? 1 : 0);
   });
 });
 
-test("a form that is being sent is neither sent again nor closed", () => {
+test("a form that is submitting cannot be resubmitted or closed", () => {
   const submit = vi.fn();
   const close = vi.fn();
-  draw(
+  renderWithServer(
     <ChangeForm title="t" button="Go" error={null} busy ready submit={submit} close={close}>
       x
     </ChangeForm>,
@@ -117,22 +123,22 @@ test("a form that is being sent is neither sent again nor closed", () => {
   expect([submit, close].map((f) => f.mock.calls.length)).toEqual([0, 0]);
 });
 
-test("what is wanted has an ID of its own, however often it is sent", () => {
+test("the same change keeps its change ID, and a different change gets another", () => {
   const { result } = renderHook(() => useChangeId());
   const [first, other, again] = [result.current(["r", 1]), result.current(["r", 2]), result.current(["r", 1])];
   expect(first).toBe(again);
   expect(other).not.toBe(first);
 });
 
-test("keys go from row to row, and act on the row", () => {
-  const [opened, chosen] = [vi.fn<(name: string) => void>(), vi.fn<(name: string) => void>()];
+test("j, k, Enter and x move between rows and act on them, unless a dialog is open", () => {
+  const [opened, selected] = [vi.fn<(name: string) => void>(), vi.fn<(name: string) => void>()];
   const Rows = (): React.ReactNode => {
     useListShortcuts();
     return (
       <main id="content">
         {["a", "b"].map((name) => (
           <div key={name} {...listRow} data-testid={name}>
-            <input type="checkbox" onChange={() => chosen(name)} />
+            <input type="checkbox" onChange={() => selected(name)} />
             <button>other</button>
             <button data-first onClick={() => opened(name)}>
               open
@@ -143,19 +149,19 @@ test("keys go from row to row, and act on the row", () => {
     );
   };
   Element.prototype.scrollIntoView = vi.fn();
-  const { rerender } = draw(<Rows />, () => undefined);
+  const { rerender } = renderWithServer(<Rows />, () => undefined);
   const press = (key: string): void => void fireEvent.keyDown(document.activeElement ?? document.body, { key });
-  press("Enter"); // nobody is in a row
+  press("Enter"); // no row has focus
   press("j");
   press("j");
-  press("j"); // there is no third
+  press("j"); // stays on the last row
   expect(document.activeElement).toBe(screen.getByTestId("b"));
   press("Enter");
   press("k");
   press("x");
   press("Escape");
   press("x");
-  expect([opened.mock.calls, chosen.mock.calls]).toEqual([[["b"]], [["a"]]]);
+  expect([opened.mock.calls, selected.mock.calls]).toEqual([[["b"]], [["a"]]]);
   rerender(
     <>
       <Rows />
@@ -166,15 +172,15 @@ test("keys go from row to row, and act on the row", () => {
   expect(document.activeElement).toBe(document.body);
 });
 
-describe("the row that keys act on", () => {
+describe("the cursor follows its claim when the list changes", () => {
   const claims = ["a", "b", "c"].map((eventId) => create(ClaimRecordSchema, { consumer: "orders", eventId }));
   test.each([
-    ["is where it was", { key: "orders\nb", row: 1 }, 1],
-    ["has moved down", { key: "orders\nc", row: 1 }, 2],
-    ["has moved up", { key: "orders\na", row: 2 }, 0],
-    ["is gone", { key: "orders\nx", row: 1 }, 1],
-    ["is gone, and so is its place", { key: "orders\nx", row: 7 }, 2],
-    ["is none", { key: "", row: -1 }, -1],
+    ["the claim has not moved", { key: "orders\nb", row: 1 }, 1],
+    ["the claim moved down", { key: "orders\nc", row: 1 }, 2],
+    ["the claim moved up", { key: "orders\na", row: 2 }, 0],
+    ["the claim is gone: the cursor keeps its index", { key: "orders\nx", row: 1 }, 1],
+    ["the claim is gone and the list is shorter: the cursor goes to the last row", { key: "orders\nx", row: 7 }, 2],
+    ["there is no cursor", { key: "", row: -1 }, -1],
   ])("%s", (_, current, want) => {
     expect(rowOf(claims, current)).toBe(want);
   });
@@ -186,11 +192,11 @@ test.each([
   [{ state: "IN_DOUBT,DUBIOUS" }, "state=IN_DOUBT,DUBIOUS"],
   [{ age: "soon", attempts: "-1", prefix: "x" }, "age=soon attempts=-1 prefix=x"],
   [{ outcome: "MAYBE" }, "outcome=MAYBE"],
-])("of an address with %j is not understood: %j", (search, want) => {
+])("the invalid URL parameters of %j are %j", (search, want) => {
   expect(invalidParams(search)).toBe(want);
 });
 
-test("a length that is no whole number of seconds stays as it is", () => {
+test("a policy draft preserves fractional seconds", () => {
   const policy = create(ConsumerPolicySchema, {
     leaseDefault: { seconds: 1n, nanos: 500_000_000 },
     retention: { seconds: 172_800n },
@@ -204,7 +210,7 @@ test("a length that is no whole number of seconds stays as it is", () => {
   expect([...invalidFields({ ...draft, leaseDefault: "1.5h" })]).toEqual(["leaseDefault"]);
 });
 
-test("what is saved of the audit log is all of it", async () => {
+test("the audit export reads every page", async () => {
   const tokens: string[] = [];
   const admin = createClient(
     TenantAdminService,
@@ -222,13 +228,13 @@ test("what is saved of the audit log is all of it", async () => {
   expect(tokens).toEqual(["", "1", "2"]);
 });
 
-test("results that were hidden anew are hidden", () => {
+test("turning privacy on again hides a result that was revealed", () => {
   const record = create(ClaimRecordSchema, {
     state: State.COMPLETED,
     result: { outcome: Outcome.SUCCEEDED, result: new TextEncoder().encode("secret") },
   });
   localStorage.setItem("warifu-privacy", "true");
-  const Both = (): React.ReactNode => {
+  const ResultWithToggle = (): React.ReactNode => {
     const { hideResults: privacy, setHideResults: setPrivacy } = useSettings();
     return (
       <>
@@ -237,7 +243,7 @@ test("results that were hidden anew are hidden", () => {
       </>
     );
   };
-  draw(<Both />, () => undefined);
+  renderWithServer(<ResultWithToggle />, () => undefined);
   fireEvent.click(screen.getByText("Show result"));
   expect(screen.getByText("secret")).toBeDefined();
   fireEvent.click(screen.getByText("toggle"));
@@ -246,13 +252,13 @@ test("results that were hidden anew are hidden", () => {
   expect(screen.queryByText("secret")).toBeNull();
 });
 
-test("what is completed alone has an outcome", () => {
-  const possible = (): readonly State[] => [State.IN_DOUBT, State.COMPLETED];
-  expect(statesFor("forget", { ...emptyFilter, outcomes: [Outcome.REJECTED] }, possible)).toEqual([State.COMPLETED]);
+test("a bulk action with an outcome filter applies only to completed claims", () => {
+  const possibleStates = (): readonly State[] => [State.IN_DOUBT, State.COMPLETED];
+  expect(statesFor("forget", { ...emptyFilter, outcomes: [Outcome.REJECTED] }, possibleStates)).toEqual([State.COMPLETED]);
   expect(statesFor("retry", { ...emptyFilter, outcomes: [Outcome.REJECTED] }, () => [State.IN_DOUBT])).toEqual([]);
 });
 
-test("labels and a note are among what is looked at before it is saved", () => {
+test("the preview of a change lists changed labels and notes, and ignores label order", () => {
   expect(metadataDifferences({ labels: ["b", "a"], note: "" }, { labels: ["a", "b"], note: "" })).toEqual([]);
   expect(metadataDifferences({ labels: ["a"], note: "x" }, { labels: [], note: "y" })).toEqual([
     { label: "Labels", before: '"a"', after: "none" },

@@ -3,9 +3,9 @@ import { expect, vi } from "vitest";
 import { hangTimeoutMs, waitUntil } from "../../../../../sdk/typescript/test/time";
 import { Resolution } from "../../src/gen/warifu/v1/admin_pb";
 import { Decision, OnLeaseLoss, Outcome, State, Status } from "../../src/gen/warifu/v1/claim_pb";
-import { type World } from "./world";
+import { type Testbed } from "./testbed";
 
-export type Story = "duplicate" | "mismatch" | "too-old" | "takeover" | "resolved";
+export type Scenario = "duplicate" | "mismatch" | "too-old" | "takeover" | "resolved";
 
 interface Target {
   readonly consumer: string;
@@ -26,22 +26,24 @@ export function change(): { reason: string; changeId: string } {
   return { reason: "test setup", changeId: crypto.randomUUID() };
 }
 
-/** Sends five events through the API. Where the world has several servers, the workers of an event use different ones. */
-export async function sendStories(world: World, target: (story: Story) => Target): Promise<Sent> {
-  const { tenant, claims: reader } = world.api();
+/** Sends one event per scenario through the API. With several servers, the workers of an event use different ones. */
+export async function sendScenarios(testbed: Testbed, target: (scenario: Scenario) => Target): Promise<Sent> {
+  const { tenant, claims: reader } = testbed.api();
   await tenant.putConsumer({ name: target("resolved").consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: change() });
   const operator = await tenant.createKey({ scopes: ["read", "resolve"], note: "on-call", change: change() });
   const workers = await tenant.createKey({ scopes: ["claim"], note: "checkout", change: change() });
   // The other servers learn of the key when they next reload their cache.
-  for (const { url } of world.servers) {
-    const { claims } = world.api(workers.secret, url);
+  for (const { url } of testbed.servers) {
+    const { claims } = testbed.api(workers.secret, url);
     await vi.waitFor(() => claims.getPolicy({ consumer: "any" }), hangTimeoutMs);
   }
 
   const decisions: Decision[] = [];
-  const claim = async (story: Story, worker: number, want: Decision, { content = 1, leaseSeconds = 600n, ageDays = 0 } = {}) => {
-    const { claims } = world.api(workers.secret, world.servers[worker % world.servers.length]?.url);
-    const about = { ...target(story), attemptId: crypto.randomUUID() };
+  const claim = async (scenario: Scenario, worker: number, want: Decision, {
+    content = 1, leaseSeconds = 600n, ageDays = 0,
+  } = {}) => {
+    const { claims } = testbed.api(workers.secret, testbed.servers[worker % testbed.servers.length]?.url);
+    const about = { ...target(scenario), attemptId: crypto.randomUUID() };
     const { decision, grant } = await claims.claim({
       ...about,
       historyWorker: `worker-${worker}`,
@@ -50,12 +52,12 @@ export async function sendStories(world: World, target: (story: Story) => Target
       digests: [{ scheme: "raw-sha256", value: new Uint8Array(32).fill(content) }],
       eventTime: timestampFromMs(Date.now() - ageDays * 86_400_000),
     });
-    expect(decision, story).toBe(want);
+    expect(decision, scenario).toBe(want);
     decisions.push(decision);
     const fence = grant?.fence ?? 0n;
     const complete = async (): Promise<void> => {
       const { status } = await claims.complete({ ...about, fence, completion: { outcome: Outcome.SUCCEEDED } });
-      expect(status, story).toBe(Status.OK);
+      expect(status, scenario).toBe(Status.OK);
     };
     return { fence, complete };
   };
@@ -74,7 +76,7 @@ export async function sendStories(world: World, target: (story: Story) => Target
   // The takeover's lease started first, so it has expired too.
   await waitUntil(async () => (await reader.lookup(target("resolved"))).record?.state === State.IN_DOUBT);
   await (await claim("takeover", 2, Decision.GRANTED)).complete();
-  await world.api(operator.secret).admin.resolveClaim({
+  await testbed.api(operator.secret).admin.resolveClaim({
     ...target("resolved"),
     expectedFence: crashed.fence,
     expectedState: State.IN_DOUBT,

@@ -6,7 +6,7 @@ import { assignmentOf, ClaimAssignee, filterByAssignment, parseAssignmentFilter 
 import { claimKey } from "../src/claims/ClaimsTable";
 import { AssignmentSchema, ClaimAdminService, type Assignment } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, State, type ClaimRecord } from "../src/gen/warifu/v1/claim_pb";
-import { draw, owner } from "./render";
+import { renderWithServer, ownerSession } from "./render";
 
 vi.mock("@tanstack/react-router", async (real) => ({
   ...(await real()),
@@ -17,42 +17,44 @@ afterEach(cleanup);
 
 const claim = (eventId: string, fence = 3n, state = State.IN_DOUBT): ClaimRecord =>
   create(ClaimRecordSchema, { consumer: "bank", eventId, fence, state });
-const taken = (eventId: string, assignee: string, fence = 3n): Assignment =>
+const assignment = (eventId: string, assignee: string, fence = 3n): Assignment =>
   create(AssignmentSchema, { consumer: "bank", eventId, fence, assignee });
 
 describe("an assignment", () => {
-  const all = new Map([taken("a", "Ann"), taken("b", "Bo", 2n)].map((a) => [claimKey(a), a]));
+  const all = new Map([assignment("a", "Ann"), assignment("b", "Bo", 2n)].map((a) => [claimKey(a), a]));
 
-  test("is for the grant that was in doubt, and for no later one", () => {
+  test("applies only while the claim is in doubt under the same fence", () => {
     expect(assignmentOf(all, claim("a"))?.assignee).toBe("Ann");
     for (const other of [claim("a", 4n), claim("a", 3n, State.COMPLETED), claim("b"), claim("c")])
       expect(assignmentOf(all, other)).toBeUndefined();
   });
 
-  test("says which claims are shown", () => {
+  test("filter selects assigned or unassigned claims, and an unknown filter selects all", () => {
     const claims = [claim("a"), claim("b"), claim("c")];
-    const ids = (whose: string): string =>
-      filterByAssignment(claims, all, parseAssignmentFilter(whose))
+    const ids = (filter: string): string =>
+      filterByAssignment(claims, all, parseAssignmentFilter(filter))
         .map((c) => c.eventId)
         .join("");
     expect(["all", "nobody", "somebody", "x"].map(ids)).toEqual(["abc", "bc", "a", "abc"]);
   });
 });
 
-describe("who looks after a claim", () => {
-  const kept = (mine: Assignment[], asked: unknown[], fault?: ConnectError) => (router: ConnectRouter) => {
-    router.rpc(ClaimAdminService.method.listAssignments, () => ({ assignments: mine }));
+describe("a claim's assignee", () => {
+  const assignmentRoutes = (stored: Assignment[], requests: unknown[], error?: ConnectError) => (router: ConnectRouter) => {
+    router.rpc(ClaimAdminService.method.listAssignments, () => ({ assignments: stored }));
     router.rpc(ClaimAdminService.method.assignClaim, (m) => {
-      asked.push([m.consumer, m.eventId, m.expectedFence, m.assignee, m.reason]);
-      if (fault !== undefined) throw fault;
-      mine.splice(0, mine.length, ...(m.assignee === "" ? [] : [taken(m.eventId, m.assignee)]));
+      requests.push([m.consumer, m.eventId, m.expectedFence, m.assignee, m.reason]);
+      if (error !== undefined) throw error;
+      stored.splice(0, stored.length, ...(m.assignee === "" ? [] : [assignment(m.eventId, m.assignee)]));
       return {};
     });
   };
 
-  test("is said, changed, and taken back", async () => {
-    const asked: unknown[] = [];
-    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([], asked), { ...owner, person: "Ann" });
+  test("can be set and cleared, with the expected fence and a reason", async () => {
+    const requests: unknown[] = [];
+    renderWithServer(
+      <ClaimAssignee record={claim("a")} now={0} />, assignmentRoutes([], requests), { ...ownerSession, person: "Ann" },
+    );
     await screen.findByText("Not assigned.");
     fireEvent.click(screen.getByText("Assign…"));
     expect(await screen.findByLabelText("Assignee")).toHaveProperty("value", "Ann");
@@ -65,15 +67,15 @@ describe("who looks after a claim", () => {
     fireEvent.change(screen.getByLabelText("Assignee"), { target: { value: "" } });
     fireEvent.click(screen.getByRole("button", { name: "Unassign" }));
     await screen.findByText("Not assigned.");
-    expect(asked).toEqual([
+    expect(requests).toEqual([
       ["bank", "a", 3n, "Ann", "on call"],
       ["bank", "a", 3n, "", "going home"],
     ]);
   });
 
-  test("is not changed for a claim that moved on", async () => {
-    const fault = new ConnectError("the claim moved on", Code.Aborted);
-    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([], [], fault));
+  test("form keeps its input and shows the error when the claim has changed", async () => {
+    const error = new ConnectError("the claim moved on", Code.Aborted);
+    renderWithServer(<ClaimAssignee record={claim("a")} now={0} />, assignmentRoutes([], [], error));
     await screen.findByText("Not assigned.");
     fireEvent.click(screen.getByText("Assign…"));
     fireEvent.change(await screen.findByLabelText("Assignee"), { target: { value: "Bo" } });
@@ -83,13 +85,17 @@ describe("who looks after a claim", () => {
     expect(screen.getByLabelText("Assignee")).toHaveProperty("value", "Bo");
   });
 
-  test("is only looked at with a key that may not decide, and is no matter of other states", async () => {
-    const asked: unknown[] = [];
-    draw(<ClaimAssignee record={claim("a")} now={0} />, kept([taken("a", "Ann")], asked), { ...owner, scopes: ["read"] });
+  test("is read-only for a read-only key, and hidden unless the claim is in doubt", async () => {
+    const requests: unknown[] = [];
+    renderWithServer(
+      <ClaimAssignee record={claim("a")} now={0} />,
+      assignmentRoutes([assignment("a", "Ann")], requests),
+      { ...ownerSession, scopes: ["read"] },
+    );
     await screen.findByText("Ann");
     expect(screen.queryByText("Assign…")).toBeNull();
     cleanup();
-    draw(<ClaimAssignee record={claim("a", 3n, State.COMPLETED)} now={0} />, kept([], asked));
+    renderWithServer(<ClaimAssignee record={claim("a", 3n, State.COMPLETED)} now={0} />, assignmentRoutes([], requests));
     await new Promise((resolve) => requestAnimationFrame(resolve));
     expect(screen.queryByText(/assigned/i)).toBeNull();
   });

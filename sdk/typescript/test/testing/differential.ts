@@ -1,7 +1,4 @@
-/**
- * Histories and requests that nobody wrote down: whatever is asked, the server in memory and
- * the real one answer the same, word for word.
- */
+/** Differential tests: random histories and boundary requests must get identical responses from the memory and real servers. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
@@ -12,11 +9,11 @@ import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";
 import type { RawClient } from "./raw.js";
-import type { Event } from "./scene.js";
-import { bytes, digest, id, policies, seconds } from "./scene.js";
+import type { Event } from "./fixtures.js";
+import { bytes, digest, attemptUuid, policies, seconds } from "./fixtures.js";
 import { memorySubject, type Subject } from "./subject.js";
 
-/** One call. The fence is that of the n-th grant so far, or one that nobody was given. */
+/** One call. `fence` selects the n-th fencing token granted so far; 0 selects one that was never granted. */
 type Op =
   | { readonly op: "claim"; readonly attempt: number; readonly digests: readonly string[]; readonly record: number }
   | { readonly op: "complete"; readonly attempt: number; readonly fence: number; readonly result: number }
@@ -45,28 +42,28 @@ const ranAt = seconds(Math.floor(Date.now() / 1000));
 
 type Both = () => readonly [Subject, Subject];
 
-export function sameTests(real: () => Subject): void {
+export function differentialTests(real: () => Subject): void {
   const memory = memorySubject(true);
-  let of: readonly [Subject, Subject] | undefined;
+  let subjects: readonly [Subject, Subject] | undefined;
   beforeAll(async () => {
     for (const [name, policy] of Object.entries(policies)) await memory.declare(name, policy);
-    of = [memory, real()];
+    subjects = [memory, real()];
   });
   const both: Both = () => {
-    if (of === undefined) throw new Error("the servers are not there");
-    return of;
+    if (subjects === undefined) throw new Error("the servers did not start");
+    return subjects;
   };
-  describe.concurrent("histories", () => { theHistories(both); });
-  describe("requests", () => { theRequests(both); });
+  describe.concurrent("random histories get the same responses", () => { historyTests(both); });
+  describe("boundary requests get the same responses", () => { requestTests(both); });
 }
 
-function theHistories(both: Both): void {
-  it.each(["plain", "lenient"] as const)("of %s", async (consumer) => {
+function historyTests(both: Both): void {
+  it.each(["plain", "lenient"] as const)("for the consumer %s", async (consumer) => {
     let runs = 0;
     await fc.assert(
       fc.asyncProperty(fc.array(anyOp, { minLength: 3, maxLength: 14 }), async (ops) => {
         const eventId = `${consumer}-${String(++runs)}-${String(Math.random())}`;
-        const [a, b] = await Promise.all(both().map((s) => told(s, { consumer, eventId }, ops)));
+        const [a, b] = await Promise.all(both().map((s) => runHistory(s, { consumer, eventId }, ops)));
         expect(a).toEqual(b);
       }),
       { numRuns: soak(8, 300) },
@@ -74,27 +71,27 @@ function theHistories(both: Both): void {
   });
 }
 
-/** What a history is answered, with fences numbered in their order. */
-async function told(s: Subject, event: Event, ops: readonly Op[]): Promise<unknown[]> {
+/** Applies the operations and returns their responses, with each fencing token replaced by its rank. */
+async function runHistory(s: Subject, event: Event, ops: readonly Op[]): Promise<unknown[]> {
   const fences = [1n];
   const rank = (f: bigint | undefined): number => {
     if (f !== undefined && !fences.includes(f)) fences.push(f);
-    expect([...fences].sort((x, y) => (x < y ? -1 : 1))).toEqual(fences); // they only grow
+    expect([...fences].sort((x, y) => (x < y ? -1 : 1))).toEqual(fences); // fencing tokens only increase
     return f === undefined ? -1 : fences.indexOf(f);
   };
-  const answers: unknown[] = [];
+  const responses: unknown[] = [];
   for (const op of ops) {
-    answers.push([op, await answer(s, event, op, fences, rank).catch((error: unknown) => errorOf(error))]);
+    responses.push([op, await applyOp(s, event, op, fences, rank).catch((error: unknown) => errorOf(error))]);
   }
   const { record: r } = await s.rpc.lookup(event);
   if (r === undefined) throw new Error("no record");
   const times = [r.leaseUntil, r.expiresAt, r.grantedAt, r.claimedAt].map((time) => time !== undefined);
   const rest = [r.takeover, r.digestSchemes, resultOf(r.result), r.onLeaseLoss, times];
-  answers.push([State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
-  return answers;
+  responses.push([State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
+  return responses;
 }
 
-async function answer(
+async function applyOp(
   s: Subject,
   event: Event,
   op: Op,
@@ -102,15 +99,17 @@ async function answer(
   rank: (f: bigint | undefined) => number,
 ): Promise<unknown> {
   const owner = (o: { readonly attempt: number; readonly fence: number }) =>
-    ({ ...event, attemptId: id(o.attempt), fence: fences[o.fence] ?? fences.at(-1) ?? 1n });
-  const given = (texts: readonly string[]) => texts.map((text) => digest(text.slice(2), text.slice(0, 1)));
+    ({ ...event, attemptId: attemptUuid(o.attempt), fence: fences[o.fence] ?? fences.at(-1) ?? 1n });
+  const parseDigests = (texts: readonly string[]) => texts.map((text) => digest(text.slice(2), text.slice(0, 1)));
   switch (op.op) {
     case "claim": {
       const record = results[op.record];
-      const shot = record === undefined ? {} : { record };
-      const r = await s.rpc.claim({ ...event, attemptId: id(op.attempt), digests: given(op.digests), ...shot });
+      const oneShot = record === undefined ? {} : { record };
+      const r = await s.rpc.claim({
+        ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), ...oneShot,
+      });
       const { grant: g } = r;
-      const grant = [g?.attempt, g?.takeover, g?.recorded, g?.attemptId, rank(g?.fence), nearly(g?.leaseRemaining)];
+      const grant = [g?.attempt, g?.takeover, g?.recorded, g?.attemptId, rank(g?.fence), roundedLease(g?.leaseRemaining)];
       const rest = [resultOf(r.result), r.retryAfter !== undefined, r.expiresAt !== undefined];
       return [Decision[r.decision], r.accepted, r.ownAttempt, grant, rest];
     }
@@ -122,7 +121,7 @@ async function answer(
       const { results: [item] } = await s.rpc.extend({ items: [{ ...owner(op), lease: seconds(1200) }] });
       if (item?.result.case !== "extend") return item;
       const { status, state, leaseRemaining } = item.result.value;
-      return [Status[status], State[state], nearly(leaseRemaining)];
+      return [Status[status], State[state], roundedLease(leaseRemaining)];
     }
     case "release": {
       const r = await s.rpc.release(owner(op));
@@ -130,7 +129,7 @@ async function answer(
     }
     case "reconcile": {
       const evidence = op.ran ? Evidence.RAN : Evidence.MAY_HAVE_RUN;
-      const run = { ...event, attemptId: id(op.attempt), digests: given(op.digests), evidence, ranAt };
+      const run = { ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), evidence, ranAt };
       const { results: [item] } = await s.rpc.reconcile({ items: [run] });
       if (item?.result.case !== "reconcile") return item;
       const { settlement, state, findingId } = item.result.value;
@@ -143,8 +142,8 @@ async function answer(
   }
 }
 
-/** A lease to five minutes: the real clock goes on. */
-function nearly(d: { readonly seconds: bigint; readonly nanos: number } | undefined): number {
+/** Rounds a lease to units of five minutes, because real time passes during the test. */
+function roundedLease(d: { readonly seconds: bigint; readonly nanos: number } | undefined): number {
   return d === undefined ? -1 : Math.round((Number(d.seconds) + d.nanos / 1e9) / 300);
 }
 
@@ -160,18 +159,20 @@ function errorOf(error: unknown): unknown {
   return [e.code, e.rawMessage, wire, (info?.requestId ?? "") !== ""];
 }
 
-const attemptId = id(1);
+const attemptId = attemptUuid(1);
 const ok = { consumer: "plain", eventId: "e", attemptId };
 const result = (more: MessageInitShape<typeof CompletionSchema>): MessageInitShape<typeof ClaimRequestSchema> =>
   ({ ...ok, record: { outcome: Outcome.SUCCEEDED, ...more } });
 const at = (fromNow: number): { seconds: bigint; nanos: number } => seconds(Math.floor(Date.now() / 1000) + fromNow);
 const many = <T>(n: number, make: (i: number) => T): T[] => Array.from({ length: n }, (_, i) => make(i));
 
-/** At a limit or just beyond it: refused by both alike, or by none. */
+/** Requests at a limit or just beyond it. */
 const claims: MessageInitShape<typeof ClaimRequestSchema>[] = [
   { ...ok, consumer: "" }, { ...ok, consumer: "a b" }, { ...ok, consumer: "c".repeat(128) }, { ...ok, consumer: "c".repeat(129) }, { ...ok, consumer: "A./_-9" },
   { ...ok, eventId: "" }, { ...ok, eventId: "e".repeat(512) }, { ...ok, eventId: "e".repeat(513) }, { ...ok, eventId: "é".repeat(257) }, { ...ok, eventId: "a\0" },
-  { ...ok, attemptId: "x" }, { ...ok, attemptId: id(0).replace(/[1-9a-f]/g, "0") }, { ...ok, attemptId: `{${id(1)}}` }, { ...ok, consumer: "hold", attemptId: "" },
+  { ...ok, attemptId: "x" }, {
+    ...ok, attemptId: attemptUuid(0).replace(/[1-9a-f]/g, "0"),
+  }, { ...ok, attemptId: `{${attemptUuid(1)}}` }, { ...ok, consumer: "hold", attemptId: "" },
   { ...ok, digests: many(9, (i) => digest("v", `s${String(i)}`)) }, { ...ok, digests: [digest("v", "")] }, { ...ok, digests: [digest("v", "s".repeat(65))] },
   { ...ok, digests: [digest("")] }, { ...ok, digests: [digest("v".repeat(65))] }, { ...ok, digests: [digest("1"), digest("2")] }, { ...ok, digests: [digest("v", "a\n")] },
   { ...ok, lease: { seconds: 0n, nanos: 999_999_999 } }, { ...ok, lease: seconds(86_401) }, { ...ok, lease: { seconds: 1n, nanos: -1 } }, { ...ok, consumer: "short", lease: seconds(2001) },
@@ -194,37 +195,56 @@ const runs = [
   { digests: [digest("")] }, { consumer: "strict" },
 ].map(runOf);
 
-function theRequests(both: Both): void {
-  const same = async (ask: (rpc: RawClient) => Promise<unknown>): Promise<void> => {
-    const [a, b] = await Promise.all(both().map((s) => ask(s.rpc).catch((error: unknown) => errorOf(error))));
+function requestTests(both: Both): void {
+  const expectSameResponse = async (call: (rpc: RawClient) => Promise<unknown>): Promise<void> => {
+    const [a, b] = await Promise.all(both().map((s) => call(s.rpc).catch((error: unknown) => errorOf(error))));
     expect(a).toEqual(b);
   };
   const items = (rs: readonly { readonly result: { readonly case: string | undefined; readonly value?: unknown } }[]): unknown =>
     rs.map((r) => (r.result.case === "error" ? { ...(r.result.value as { info?: object }), info: undefined } : r.result.case));
 
-  it("of claims", async () => {
-    for (const claim of claims) await same(async (rpc) => Decision[(await rpc.claim(claim)).decision]);
-    await same(async (rpc) => items((await rpc.batchClaim({ items: claims.slice(0, 30) })).results));
-    await same(async (rpc) => items((await rpc.batchClaim({ items: [] })).results));
-    await same(async (rpc) => items((await rpc.batchClaim({ items: many(501, () => ok) })).results));
-    await same(async (rpc) => items((await rpc.batchClaim({ items: many(500, (i) => ({ ...ok, eventId: `${String(i)}${"e".repeat(480)}`, digests: many(8, (n) => digest("v".repeat(64), `${"s".repeat(60)}${String(n)}`)) })) })).results));
+  it("Claim and BatchClaim", async () => {
+    for (const claim of claims) await expectSameResponse(async (rpc) => Decision[(await rpc.claim(claim)).decision]);
+    await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: claims.slice(0, 30) })).results));
+    await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: [] })).results));
+    await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: many(501, () => ok) })).results));
+    await expectSameResponse(
+      async (rpc) => items(
+        (await rpc.batchClaim({
+          items: many(
+            500,
+            (i) => ({
+              ...ok,
+              eventId: `${String(i)}${"e".repeat(480)}`,
+              digests: many(8, (n) => digest("v".repeat(64), `${"s".repeat(60)}${String(n)}`)),
+            }),
+          ),
+        })).results,
+      ),
+    );
   });
 
-  it("of owners", async () => {
+  it("Release, Complete, Extend, Reconcile and Lookup", async () => {
     const owners = [{ ...ok, fence: 0n }, { ...ok, fence: -1n }, { ...ok, fence: 1n, attemptId: "" }, { ...ok, eventId: "", fence: 1n }, { ...ok, consumer: "!", fence: 1n }];
     for (const owner of owners) {
-      await same(async (rpc) => Status[(await rpc.release(owner)).status]);
-      await same(async (rpc) => Status[(await rpc.complete({ ...owner, completion: { outcome: Outcome.SUCCEEDED } })).status]);
+      await expectSameResponse(async (rpc) => Status[(await rpc.release(owner)).status]);
+      await expectSameResponse(
+        async (rpc) => Status[(await rpc.complete({ ...owner, completion: { outcome: Outcome.SUCCEEDED } })).status],
+      );
     }
-    await same(async (rpc) => items((await rpc.extend({ items: [...owners, { ...ok, fence: 1n, lease: seconds(0) }] })).results));
-    await same(async (rpc) => items((await rpc.batchComplete({ items: [...owners, { ...ok, fence: 1n }] })).results));
-    await same(async (rpc) => items((await rpc.reconcile({ items: runs })).results));
-    await same((rpc) => rpc.lookup({ consumer: "", eventId: "e" }));
-    await same((rpc) => rpc.lookup({ consumer: "plain", eventId: "nobody's" }));
-    await same((rpc) => rpc.getPolicy({ consumer: "" }));
+    await expectSameResponse(
+      async (rpc) => items((await rpc.extend({ items: [...owners, { ...ok, fence: 1n, lease: seconds(0) }] })).results),
+    );
+    await expectSameResponse(
+      async (rpc) => items((await rpc.batchComplete({ items: [...owners, { ...ok, fence: 1n }] })).results),
+    );
+    await expectSameResponse(async (rpc) => items((await rpc.reconcile({ items: runs })).results));
+    await expectSameResponse((rpc) => rpc.lookup({ consumer: "", eventId: "e" }));
+    await expectSameResponse((rpc) => rpc.lookup({ consumer: "plain", eventId: "nobody's" }));
+    await expectSameResponse((rpc) => rpc.getPolicy({ consumer: "" }));
   });
 
-  it.each([...Object.keys(policies), "undeclared"])("of the policy of %s", async (consumer) => {
-    await same(async (rpc) => ({ ...(await rpc.getPolicy({ consumer })), version: undefined }));
+  it.each([...Object.keys(policies), "undeclared"])("GetPolicy for %s", async (consumer) => {
+    await expectSameResponse(async (rpc) => ({ ...(await rpc.getPolicy({ consumer })), version: undefined }));
   });
 }

@@ -1,4 +1,4 @@
-/** A client whose spans are kept, and a server in memory that keeps what it was told of them. */
+/** A traced client with an in-memory span exporter, and a memory server whose requests are recorded. */
 
 import { type Attributes, SpanStatusCode, context, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
@@ -13,27 +13,27 @@ import { type Client, type ClientOptions, createClient, type WarifuEvent } from 
 import { tracing } from "../../src/otel.js";
 import { createMemoryServer, type MemoryServer } from "../../src/testing.js";
 
-/** A request as the server had it. */
-export interface Told {
+/** A request that the client sent. */
+export interface SentRequest {
   readonly name: string;
   readonly headers: Headers;
-  /** The span under which it was sent. */
-  readonly under: string | undefined;
+  /** The ID of the span that was active when it was sent. */
+  readonly activeSpanId: string | undefined;
 }
 
-export class Rig {
+export class Harness {
   readonly exporter = new InMemorySpanExporter();
   readonly provider: BasicTracerProvider;
   readonly tracer;
   readonly server: MemoryServer = createMemoryServer();
   readonly client: Client;
-  readonly told: Told[] = [];
-  /** Before the server hears of a request. */
+  readonly requests: SentRequest[] = [];
+  /** Runs before a request reaches the server. */
   before: (name: string) => Promise<void> | void = () => undefined;
-  /** Changes a reply on its way. */
+  /** Modifies a response before the client sees it. */
   edit: (reply: unknown) => void = () => undefined;
 
-  /** `off`: it makes no spans. */
+  /** `off` disables tracing. */
   constructor(options: ClientOptions = {}, { sampler, off }: { readonly sampler?: Sampler; readonly off?: true } = {}) {
     this.server.clock.run();
     const spanProcessors = [new SimpleSpanProcessor(this.exporter)];
@@ -47,8 +47,8 @@ export class Rig {
       transport: {
         ...transport,
         unary: async (method, signal, timeoutMs, header, input, values) => {
-          const under = trace.getActiveSpan()?.spanContext().spanId;
-          this.told.push({ name: method.name, headers: new Headers(header), under });
+          const activeSpanId = trace.getActiveSpan()?.spanContext().spanId;
+          this.requests.push({ name: method.name, headers: new Headers(header), activeSpanId });
           if (method.name !== "GetPolicy") await this.before(method.name);
           const reply = await transport.unary(method, signal, timeoutMs, header, input, values);
           if (method.name !== "GetPolicy") this.edit(reply.message);
@@ -62,20 +62,22 @@ export class Rig {
     return this.exporter.getFinishedSpans();
   }
 
-  all(name: string): ReadableSpan[] {
+  spansNamed(name: string): ReadableSpan[] {
     return this.spans.filter((span) => span.name === name);
   }
 
   /** The only span of that name. */
-  one(name: string): ReadableSpan {
-    const [span, ...more] = this.all(name);
-    if (span === undefined || more.length > 0) throw new Error(`not one ${name}, but: ${this.spans.map((s) => s.name).join()}`);
+  onlySpan(name: string): ReadableSpan {
+    const [span, ...more] = this.spansNamed(name);
+    if (span === undefined || more.length > 0) throw new Error(
+      `expected one ${name} span, got: ${this.spans.map((s) => s.name).join()}`,
+    );
     return span;
   }
 
-  /** What the requests of that name were told to be below. */
-  parents(name: string): (string | null)[] {
-    return this.told.filter((t) => t.name === name).map((t) => t.headers.get("traceparent"));
+  /** Returns the traceparent header of each request to this method. */
+  traceparents(name: string): (string | null)[] {
+    return this.requests.filter((t) => t.name === name).map((t) => t.headers.get("traceparent"));
   }
 }
 
@@ -91,14 +93,16 @@ export function parentOf(span: ReadableSpan): string | undefined {
   return span.parentSpanContext?.spanId;
 }
 
-/** How a span ended: its error's type and text, where it has one. */
-export function endOf(span: ReadableSpan): readonly [type: Attributes[string], text: string | undefined] | undefined {
+/** Returns the error type and status message of a failed span, or undefined. */
+export function errorOf(span: ReadableSpan): readonly [type: Attributes[string], text: string | undefined] | undefined {
   if (span.status.code !== SpanStatusCode.ERROR) return undefined;
   return [span.attributes["error.type"], span.status.message];
 }
 
-/** Has contexts follow asynchronous work until it is undone. */
-export function followContexts(): () => void {
-  if (!context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable())) throw new Error("there is another");
+/** Installs an async context manager, and returns a function that removes it. */
+export function installContextManager(): () => void {
+  if (!context.setGlobalContextManager(
+    new AsyncLocalStorageContextManager().enable(),
+  )) throw new Error("a context manager is already installed");
   return () => { context.disable(); };
 }

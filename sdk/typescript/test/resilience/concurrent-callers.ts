@@ -1,25 +1,25 @@
-/** Many callers of one event: one runs it, all others get what it left. */
+/** Many concurrent callers of one event: one runs the handler, and the others get its result. */
 
 import { expect, test } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { textOf, WarifuError } from "../../src/index.js";
 import { soak } from "../soak.js";
-import { event, newServer, play, second } from "./play.js";
+import { event, newServer, runSimulated, second } from "./simulation.js";
 
-/** Bounds the calls by how often each caller asks. */
+/** The most calls per caller, on average. */
 const roundsMax = 40;
-/** Bounds the requests: callers of one moment travel together, up to 500. */
-const requestsShare = 50;
+/** The fewest claims per request, on average. Simultaneous claims are batched, up to 500. */
+const batchSizeMin = 50;
 
-test("of a crowd one runs, and requests stay few", async () => {
-  const crowd = soak(1000, 10_000);
+test("one of many concurrent callers runs the handler, and their claims are batched", async () => {
+  const callers = soak(1000, 10_000);
   const server = newServer();
   const client = server.client();
   let ran = 0;
-  let asked = 0;
+  let calls = 0;
   const caller = async (): Promise<string> => {
     for (;;) {
-      asked++;
+      calls++;
       let afterMs = 0;
       try {
         const result = await client.do(event("e"), async () => {
@@ -37,21 +37,21 @@ test("of a crowd one runs, and requests stay few", async () => {
       await sleep(Math.max(afterMs, second));
     }
   };
-  const said = await play(() => Promise.all(Array.from({ length: crowd }, caller)));
+  const outcomes = await runSimulated(() => Promise.all(Array.from({ length: callers }, caller)));
   expect(ran).toBe(1);
-  expect(said.filter((s) => s === "GRANTED once")).toHaveLength(1);
-  expect(said.filter((s) => s === "DUPLICATE once")).toHaveLength(crowd - 1);
-  expect(asked).toBeLessThanOrEqual(roundsMax * crowd);
+  expect(outcomes.filter((s) => s === "GRANTED once")).toHaveLength(1);
+  expect(outcomes.filter((s) => s === "DUPLICATE once")).toHaveLength(callers - 1);
+  expect(calls).toBeLessThanOrEqual(roundsMax * callers);
   const requests = server.requests("claim");
-  expect(requests).toBeLessThanOrEqual(asked / requestsShare);
-  expect(requests).toBeGreaterThanOrEqual(asked / 500);
+  expect(requests).toBeLessThanOrEqual(calls / batchSizeMin);
+  expect(requests).toBeGreaterThanOrEqual(calls / 500);
 });
 
-test("who may wait gets the holder's result without asking again", async () => {
+test("waiting callers get the holder's result with one request each", async () => {
   const server = newServer();
   const client = server.client();
   let ran = 0;
-  await play(async () => {
+  await runSimulated(async () => {
     const results = await Promise.all(
       Array.from({ length: 20 }, () =>
         client.do(event("e"), async () => {

@@ -3,7 +3,7 @@
 import pg from "pg";
 import { afterAll, beforeAll, beforeEach } from "vitest";
 import { createInbox, createOutbox, type InboxHandler, type InboxResult, type Transaction } from "../../src/pg.js";
-import type { Database, Place } from "../pg/postgres.js";
+import type { Database, SchemaConnection } from "../pg/postgres.js";
 import type { Library } from "./libraries.js";
 
 export const inbox = createInbox({ redeliveryWindowMs: 3_600_000, attempts: 100 });
@@ -20,16 +20,16 @@ const schema = `
   CREATE CONSTRAINT TRIGGER defers AFTER INSERT ON ledger INITIALLY DEFERRED
     FOR EACH ROW WHEN (NEW.event_id LIKE 'defer %') EXECUTE FUNCTION fail()`;
 
-export class Rig {
-  place!: Place;
+export class Fixture {
+  connection!: SchemaConnection;
   library!: Library;
   observer!: pg.Pool;
 
-  constructor(database: () => Database, readonly connect: (place: Place) => Library | Promise<Library>) {
+  constructor(database: () => Database, readonly connect: (connection: SchemaConnection) => Library | Promise<Library>) {
     beforeAll(async () => {
-      this.place = await database().schema(schema);
-      this.observer = new pg.Pool(this.place);
-      this.library = await connect(this.place);
+      this.connection = await database().schema(schema);
+      this.observer = new pg.Pool(this.connection);
+      this.library = await connect(this.connection);
       await Promise.all([inbox, inbox, outbox, outbox].map((box) => box.createTables(this.library.db)));
     });
     beforeEach(async () => {
@@ -59,7 +59,7 @@ export class Rig {
   }
 
   /** The committed effects, and the number of inbox records. */
-  async state(): Promise<unknown[]> {
+  async effectsAndRecordCount(): Promise<unknown[]> {
     return this.column("SELECT array(SELECT event_id FROM ledger ORDER BY 1), count(*)::INT FROM warifu_inbox");
   }
 }
