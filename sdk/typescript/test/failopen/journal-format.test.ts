@@ -87,7 +87,8 @@ test("a flipped bit fails the open, except in the last write, which is dropped",
     }
     await expect(recoverEntries(MemoryDisk.of(path, flipped)), `byte ${String(at)}`).rejects.toMatchObject({
       op: "journal",
-      reason: /^(DAMAGED|BROKEN)$/, // a flipped version byte reads as a newer version, which is BROKEN
+      // A flipped version byte reads as a newer version, which is BROKEN.
+      reason: expect.stringMatching(/^(DAMAGED|BROKEN)$/) as unknown,
     });
   }
 });
