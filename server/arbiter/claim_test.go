@@ -10,6 +10,9 @@ import (
 // Each row puts a record into one state of the claim state machine. It then checks a claim
 // by another attempt, a claim by the owning attempt, and each transition by the owner.
 // "Lapsed" means that the lease has expired, and "the cap" is the maximum number of attempts.
+// At the cap or under the HOLD policy, an expired lease puts the event in doubt: it needs an
+// operator's decision instead of a new grant. "Forgotten" means that an operator discarded the
+// outcome. "Stale" rejects a transition by an attempt that no longer holds the grant.
 func TestEveryRecordStateGivesTheSpecifiedDecisions(t *testing.T) {
 	t.Parallel()
 	const (
@@ -76,7 +79,8 @@ func TestEveryRecordStateGivesTheSpecifiedDecisions(t *testing.T) {
 				event := string(rune('0' + kind))
 				reply := r.mustTransition(kind, own(event), row.seed(r, own(event)))
 				check("transition "+event, reply.Status, status)
-				check("lost", reply.Lost, row.name == "absent" && kind == claim.Complete)
+				// Lost reports a completion whose record does not exist.
+				check("Reply.Lost", reply.Lost, row.name == "absent" && kind == claim.Complete)
 			}
 		})
 	}
@@ -191,6 +195,8 @@ func TestOneShotClaimStoresItsResultWithTheGrant(t *testing.T) {
 	}
 }
 
+// Attempt 1 owns the seeded record. A claim that replaces an existing record needs a second
+// round trip, to write what it decided from the first.
 func TestEachOperationTakesOneOrTwoStoreRoundTrips(t *testing.T) {
 	t.Parallel()
 	claimByAttempt := func(n int) func(*fixture, claim.Request) {

@@ -15,7 +15,8 @@ import (
 )
 
 // The arbiter "folds" the items of a batch that share a key: it sends the key to the store
-// once, and decides the other items from the same record.
+// once, and decides the other items from the same record. claimRequest(event, n) is a claim by
+// attempt n. A sender is a goroutine that takes batches of queued calls to the store.
 
 func TestRepeatedKeyInABatchIsSentToTheStoreOnce(t *testing.T) {
 	t.Parallel()
@@ -39,6 +40,7 @@ func TestItemsOfOneKeyWriteInOrderAndSeeEarlierWrites(t *testing.T) {
 	t.Parallel()
 	r := newFixture(t)
 	seedLapsed(r, claimRequest("order", 1))
+	// A claim with a Record carries its result, and completes the event if it is granted.
 	oneShot := claimRequest("order", 3)
 	oneShot.Record = completion("done")
 	got := r.Claim(t.Context(), []claim.Request{claimRequest("order", 2), oneShot, claimRequest("order", 2)})
@@ -62,6 +64,7 @@ func TestItemsOfOneKeyWriteInOrderAndSeeEarlierWrites(t *testing.T) {
 	for _, reply := range r.Transition(t.Context(), ts) {
 		statuses = append(statuses, reply.Status)
 	}
+	// A released grant can no longer be extended but can be completed, and a completed one cannot be released.
 	if want := []claim.Status{claim.OK, claim.OK, claim.Stale, claim.OK, claim.OK, claim.Stale}; !reflect.DeepEqual(statuses, want) {
 		t.Errorf("statuses = %v, want %v", statuses, want)
 	}
@@ -96,6 +99,7 @@ func TestQueuedCallersOfOneKeyShareOneStoreItem(t *testing.T) {
 		if grants != 1 {
 			t.Errorf("%d grants of the shared key, want 1", grants)
 		}
+		// The first call has the busy key. The second has the shared key once, and the 20 callers' own keys.
 		if calls, items := r.store.inserts.calls.Load(), r.store.inserts.items.Load(); calls != 2 || items != 1+1+20 {
 			t.Errorf("%d store calls with %d items, want 2 with 22", calls, items)
 		}
@@ -128,6 +132,7 @@ func TestCallsAreJoinedOnlyUpToTheBatchLimit(t *testing.T) {
 				}
 			}
 		}
+		// The busy claim is one more item, in a batch of its own.
 		if s := r.Stats().Claims; s.Batches != 3 || s.Items != 601 {
 			t.Errorf("stats = %+v, want 601 items in 3 batches", s)
 		}

@@ -15,6 +15,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// ClaimWait is a long poll: while another attempt holds the event, the caller waits, and the
+// arbiter polls the store for it. claimRequest(event, n) and longLease(event, n) claim as attempt n.
+
 // waitResult is the result of one long poll.
 type waitResult struct {
 	Answered
@@ -89,6 +92,7 @@ func TestWaiterGetsTheResultAsSoonAsTheHolderCompletes(t *testing.T) {
 	})
 }
 
+// A one-shot claim carries its result in Record, and so completes the event.
 func TestOneShotCompletionWakesTheWaiter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -156,6 +160,7 @@ func TestWaiterTakesOverTheInstantTheLeaseExpires(t *testing.T) {
 	})
 }
 
+// The HOLD policy allows no takeover. An expired lease leaves the event in doubt, for an operator.
 func TestWaitersGetInDoubtWhenALeaseExpiresUnderHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -181,6 +186,7 @@ func TestWaiterWaitsForAnExtendedLease(t *testing.T) {
 		extend := newTransition(claim.Extend, own, fence)
 		extend.Lease = 10 * time.Second
 		r.Transition(t.Context(), []claim.Transition{extend})
+		// The lease was extended by 10 s after 9 s.
 		(<-got).want(t, claim.Granted, 19*time.Second)
 	})
 }
@@ -203,6 +209,7 @@ func TestWaiterIsNotGrantedALeaseRenewedAfterThePoll(t *testing.T) {
 			return nil
 		})
 		got := r.startWait(t.Context(), claimRequest("order", 2), claim.WaitMax)
+		// The waiter gets the event when the second lease of 3 s expires.
 		(<-got).want(t, claim.Granted, 6*time.Second)
 		if expiriesSeen != 2 {
 			t.Errorf("polls saw the lease expire %d times, want 2", expiriesSeen)
@@ -243,6 +250,7 @@ func TestCompletionOnAnotherServerIsFoundByOnePollPerKey(t *testing.T) {
 			}
 		}
 		polls := r.store.gets.items.Load()
+		// The key is polled every PollMax/2 to PollMax (250-500 ms), however many waiters it has.
 		if least, most := int64(20), int64(10*time.Second/(PollMax/2))+2; polls < least || polls > most {
 			t.Errorf("%d polls in 10 s, want %d to %d", polls, least, most)
 		}
@@ -300,6 +308,7 @@ func TestCallerBeyondTheWaiterLimitsReturnsWithoutWaiting(t *testing.T) {
 		more := r.startWait(ctx, claimRequest("b", 9), claim.WaitMax)
 		(<-r.startWait(t.Context(), claimRequest("c", 9), claim.WaitMax)).want(t, claim.Granted, 0) // the total of 4 is reached, but c is free
 		(<-r.startWait(t.Context(), claimRequest("c", 8), claim.WaitMax)).want(t, claim.HeldByOther, 0)
+		// Refused were the third waiter on a, and both callers of c.
 		if s := r.Stats(); s.Waiters != 4 || s.WaitersRefused != 3 || s.WatchedKeys != 2 {
 			t.Errorf("stats = %+v, want 4 waiters on 2 keys and 3 refused", s)
 		}
@@ -512,7 +521,8 @@ func TestStalePollResultDoesNotGrantAWaiter(t *testing.T) {
 	})
 }
 
-// A grant is never older than that callback, however long the store then takes.
+// A grant is never older than that callback, however long the store then takes. Here the holder
+// releases after 7 s, and the waiter's claim takes 2 s.
 func TestWaitCallsBackJustBeforeEachClaimItSends(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

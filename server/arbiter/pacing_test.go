@@ -18,8 +18,9 @@ func withPacing(c *Config) {
 	c.Senders, c.PacingClock = 8, func() time.Duration { return time.Since(start) }
 }
 
-// Each row warms up at one store latency, then sends six claims, gap apart. A slower
-// store gets more concurrent batches.
+// Each row warms up at one store latency, then sends six claims, gap apart. On a fast store, the
+// first claim holds back the other five, which share a second round trip. From a latency of 5 ms,
+// a batch may start every latency/8, so claims that are 1.5 ms apart each get a round trip.
 func TestPacingAdaptsConcurrentBatchesToStoreLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, withPacing)
@@ -54,6 +55,8 @@ func TestPacingAdaptsConcurrentBatchesToStoreLatency(t *testing.T) {
 	})
 }
 
+// A batch in flight holds back the next one for at most holdMax. This applies whether a sender
+// goroutine runs it or, with AllowInline, the caller itself.
 func TestStalledBatchDelaysOthersOnce(t *testing.T) {
 	for _, ctx := range []context.Context{context.Background(), storage.AllowInline(context.Background())} {
 		synctest.Test(t, func(t *testing.T) {

@@ -101,14 +101,16 @@ func TestALockThatEndsWithinTheFullTimeoutFailsNothing(t *testing.T) {
 		if got[0].Decision != claim.Granted || got[1].Decision != claim.Granted {
 			t.Errorf("got %+v, want two grants", got)
 		}
+		// The other tenant's claim and the two above are 3 items, and the locked one was retried.
 		if items := r.Stats().Claims.Items; items != 4 {
 			t.Errorf("counted %d items, want 3 and a retry", items)
 		}
+		// The tenant is quarantined at first, and returns to the shared batches after quarantineTime.
 		for _, wantShared := range []bool{false, true} {
 			before := store.briefCalls.Load()
 			r.Claim(t.Context(), []claim.Request{claimRequest("free", 1), claimRequest("other", 1)})
 			if shared := store.briefCalls.Load() > before; shared != wantShared {
-				t.Errorf("the tenant used the main lane: %v, want %v", shared, wantShared)
+				t.Errorf("the tenant used a shared batch: %v, want %v", shared, wantShared)
 			}
 			time.Sleep(quarantineTime)
 		}

@@ -13,6 +13,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The arbiter queues calls, and its sender goroutines take them to the store in batches.
+// claimRequest(event, n) is a claim by attempt n. ErrNotSent means that a call never reached the
+// store, and ErrUnknown means that it may have been applied.
+
 func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	t.Parallel()
 	_, err := New(Config{Senders: -1, QueueItemsMax: 499, StoreTimeout: time.Hour, WaitersPerKeyMax: -1, WaitersMax: -1, Poll: time.Second})
@@ -203,6 +207,7 @@ func TestCallCanceledInTheQueueIsNeverSent(t *testing.T) {
 		if got := <-stays; got[0].Decision != claim.Granted {
 			t.Errorf("the remaining caller got %+v, want GRANTED", got)
 		}
+		// Only "busy" and "stays" reach the store. The other two calls had 1 and 2 items.
 		if items := r.store.inserts.items.Load(); items != 2 {
 			t.Errorf("%d items were sent, want 2", items)
 		}
@@ -257,6 +262,7 @@ func TestHungStoreCallTimesOutWithAnUnknownOutcome(t *testing.T) {
 		if _, err := r.Lookup(t.Context(), []claim.Key{key("order")}); err != nil {
 			t.Errorf("Lookup = %v, want the error on the item instead", err)
 		}
+		// The claim and the lookup each wait for the timeout of 3 s.
 		if took := time.Since(start); took != 6*time.Second {
 			t.Errorf("the two calls took %v, want 6s", took)
 		}

@@ -15,6 +15,8 @@ import (
 
 // In each case, a completion arrives while a batch of claims is in flight. If that batch is a
 // small one of many small calls, the completion waits to share the next batch's transaction.
+// "Many" is at least crowdCalls, a small call has at most smallCallItems items, and a small
+// batch at most sharedItemsMax. The completion waits no longer than holdMax.
 func TestCompletionSharesATransactionOnlyWithManySmallClaims(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
@@ -33,6 +35,7 @@ func TestCompletionSharesATransactionOnlyWithManySmallClaims(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, withPacing, func(c *Config) { c.ShareTransactions = true })
+			// Block the store, so that the row's calls queue up and form one batch.
 			req, gate := claimRequest("first", 1), r.blockStore()
 			first := r.claimAsync(t.Context(), req)
 			synctest.Wait()
@@ -48,6 +51,7 @@ func TestCompletionSharesATransactionOnlyWithManySmallClaims(t *testing.T) {
 			close(gate)
 			synctest.Wait()
 
+			// That batch is now in flight. Later store calls record whether two of them share a transaction.
 			var shared atomic.Bool
 			r.store.onCall(func(ctx context.Context, method string) error {
 				_, err := txgroup.FromContext(ctx).Join(method, func(all []any) error { shared.Store(len(all) == 2); return nil })

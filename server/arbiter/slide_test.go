@@ -47,6 +47,7 @@ func TestOnlyTheFirstDuplicateSlidesTheExpiry(t *testing.T) {
 			t.Errorf("duplicate %d took %d round trips, want %d", i, took, trips)
 		}
 	}
+	// The record was written three times: granted, completed and slid.
 	if rec := r.storedRecord(own.Key); rec.ExpiresAt != want || rec.Version != 3 {
 		t.Errorf("stored: version %d, expires at %d, want 3, %d", rec.Version, rec.ExpiresAt, want)
 	}
@@ -65,6 +66,8 @@ func TestAllSlidesOfABatchShareOneRoundTrip(t *testing.T) {
 	r.clock.Advance(time.Hour * 24)
 	mismatched := slidingRequest("0", 3)
 	mismatched.Digests = []claim.Digest{{Scheme: "raw-sha256", Value: []byte("x")}}
+	// Items 0-9 slide. Item 10 takes over, 11 is new, 12 has different content, and 13-15 repeat
+	// key 0, the last as the attempt that completed it.
 	reqs = append(reqs, claimRequest("free", 2), claimRequest("new", 2), mismatched, slidingRequest("0", 4), claimRequest("0", 5), slidingRequest("0", 1))
 	before, want := r.store.roundTrips(), r.now().Add(claim.RetentionDefault)
 	got := r.Claim(t.Context(), reqs)

@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A user who signs on gets access through the provider's groups in two ways. A tenant's binding
+// gives a group scopes in that tenant, which calls to "member-api" use. A Grant{group, key ID}
+// gives a group the rights of an API key, which calls to "api" use.
+
 // ssoFixture is a console with an identity provider, whose tenants and keys are registry rows.
 type ssoFixture struct {
 	*signOnFixture
@@ -114,6 +118,7 @@ func TestBindingsApplyToOpenSessions(t *testing.T) {
 		s.wantCall(token, "api", tenantName, "403")
 	}
 
+	// A new binding applies to the open session, even in a suspended tenant.
 	s.putTenant(2, "bank", registry.TenantSuspended, "later read")
 	s.wantAccess(token, "bank[read] shop[read resolve]")
 	s.wantCall(token, "member-api", "bank", "")
@@ -125,6 +130,7 @@ func TestBindingsApplyToOpenSessions(t *testing.T) {
 		t.Error("a group member's token parses as an API key's session token")
 	}
 
+	// The session loses shop with its bindings, and ends when its last tenant is being deleted.
 	s.putTenant(1, "shop", registry.TenantActive, "leads admin:tenant")
 	s.wantCall(token, "member-api", "shop", "403")
 	s.putTenant(2, "bank", registry.TenantDeleting, "later read")
@@ -144,6 +150,8 @@ func TestUserWithThousandsOfGroupsCanSignOn(t *testing.T) {
 	s.wantAccess(s.signOn(groups...), "k shop[read resolve]")
 }
 
+// The key may resolve only for consumers under "billing/", so its scopes must not become the
+// member's scopes for the whole tenant until that restriction is removed.
 func TestBindingDoesNotWidenAPrefixKey(t *testing.T) {
 	t.Parallel()
 	s := newSSOFixture(t, Grant{"billing", "k"})
@@ -161,6 +169,8 @@ func TestBindingDoesNotWidenAPrefixKey(t *testing.T) {
 	s.wantAccess(token, "k bank[read] shop[read resolve]")
 }
 
+// Key kN is the Nth rotation of k0. A grant uses its key while that is valid, and then the latest
+// valid successor. A time of 1 in Revoked or Expires is long past.
 func TestGroupGrantFollowsKeyRotations(t *testing.T) {
 	t.Parallel()
 	s := newSSOFixture(t, Grant{"first", "k0"}, Grant{"second", "k1"})
@@ -191,6 +201,7 @@ func TestGroupGrantFollowsKeyRotations(t *testing.T) {
 	s.wantAccess(first, "")
 }
 
+// Each row maps the requested page to the one that the sign-on returns to. "" is the start page.
 func TestDeepLinkStaysInTheConsole(t *testing.T) {
 	t.Parallel()
 	long := "claims?" + strings.Repeat("a=1&", deepLinkBytesMax/4-3) + "b=2"

@@ -20,6 +20,13 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The emulated provider has one user, in the group "devs", which may read the tenant "shop".
+//
+// wantOutcomeWithin(token, d, want, after) makes a request each minute for d. The first result
+// other than "200" must be want, at the time after. An after of 0 means at the end of d.
+// The result "confirm" means that the browser must visit the provider again.
+
+// storedNotes returns the session store's rows: a session's provider credential, then the session.
 func (e *emulator) storedNotes() []registry.Note {
 	e.t.Helper()
 	all, err := e.notes.model.Notes(e.t.Context(), "console/")
@@ -30,7 +37,7 @@ func (e *emulator) storedNotes() []registry.Note {
 }
 
 // The console rechecks a signed-on user's groups at the provider every checkEvery. Groups
-// that are older than membershipAgeMax are not trusted.
+// that are older than membershipAgeMax (15 minutes) are not trusted.
 func TestNextCheckStepDependsOnMembershipAgeAndCheckState(t *testing.T) {
 	t.Parallel()
 	const now = claim.Time(1e15)
@@ -150,6 +157,7 @@ func TestFailedCheckIsNotRepeatedByEveryRequest(t *testing.T) {
 	}
 }
 
+// A cached session stays valid for outageMax while the session store is down.
 func TestDueCheckDoesNotShortenTheGraceOfAStoreOutage(t *testing.T) {
 	t.Parallel()
 	e := newEmulator(t, entraSpec())
@@ -212,6 +220,7 @@ func TestOnlyInvalidGrantEndsTheSession(t *testing.T) {
 	}
 }
 
+// The session store goes down during a refresh, so the console cannot save the new refresh token.
 func TestLostRefreshTokenLeadsToTheBrowserAndNotToASignOut(t *testing.T) {
 	t.Parallel()
 	e := newEmulator(t, entraSpec())

@@ -13,6 +13,12 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The emulated provider has one user, ann@example.com, in the group "devs".
+//
+// wantOutcomeWithin(token, d, want, after) makes a request each minute for d. The first status
+// other than "200" must be want, at the time after. An after of 0 means at the end of d.
+
+// The user signs on, appears in the audit log as actor, and loses access once the provider disables them.
 func TestProvidersWorkWithDefaultSettings(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -85,6 +91,7 @@ func TestSignOnStopsWhenEveryChoiceOfScopesIsRefused(t *testing.T) {
 	}
 }
 
+// Entra ID omits the groups of a user who has more than 200, which it calls an overage.
 func TestRefusalExplainsWhyTheProviderSentNoUsableGroups(t *testing.T) {
 	t.Parallel()
 	many := []string{"devs"}

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+// The fixture's stub API responds with 418 (StatusTeapot), so that status means an accepted session.
+
 // pollSession requests the session, which may rotate its token. It returns the token to use
 // from then on, or "" if the session has ended.
 func (r *fixture) pollSession(t *testing.T, token string) string {
@@ -125,6 +127,7 @@ func TestSignOutEndsAllTokens(t *testing.T) {
 					t.Fatal("the rotated token was refused")
 				}
 				a.now = a.now.Add(rotateEvery / 3) // the first token's grace period is over
+				// Keep the session active until the second token is due for rotation.
 				for range 2 {
 					a.callAPI(tokens["the second"], asActiveUser)
 					a.now = a.now.Add(rotateEvery / 3)
@@ -136,6 +139,7 @@ func TestSignOutEndsAllTokens(t *testing.T) {
 						t.Errorf("sign-out: %d %s, want 204", w.Code, w.Body)
 					}
 				}
+				// The hook signs out between the rotation's read and its write.
 				if during && signOutToken != "the third" {
 					a.notes.beforeSwap = signOut
 				}

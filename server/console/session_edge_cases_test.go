@@ -49,7 +49,7 @@ func TestSignOutReachesAServerWhoseClockWasSetBack(t *testing.T) {
 	var back time.Duration
 	b := a.anotherServer(t, func(c *Config) { c.Clock = func() time.Time { return a.now.Add(-back) } })
 	token := a.signIn(t, "viewer")
-	if b.callAPI(token).Code != http.StatusTeapot {
+	if b.callAPI(token).Code != http.StatusTeapot { // the stub API's response
 		t.Fatal("the second server refused a valid session")
 	}
 	back = time.Hour

@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// The fixture's stub API responds with 418 (StatusTeapot), so that status means an accepted session.
+// Its keys are named after their roles: "claimer" has only the claim scope, and "decider" only resolve.
+
 func TestSignInExchangesAKeyForAHardenedSessionCookie(t *testing.T) {
 	t.Parallel()
 	r := newFixture(t, "")

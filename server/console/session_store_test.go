@@ -19,6 +19,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The fixture's stub API responds with 418 (StatusTeapot), so that status means an accepted session.
+// r.notes is the session store that all servers share. Each server caches a session for reloadEvery.
+
 // A sign-out reaches the other servers within reloadEvery.
 func TestSignInAndSignOutApplyOnEveryServer(t *testing.T) {
 	t.Parallel()
@@ -70,6 +73,7 @@ func TestFrequentCallsRarelyReachTheSessionStore(t *testing.T) {
 		r.callAPI(token)
 	}
 	reads, writes := r.notes.reads.Load(), r.notes.writes.Load()
+	// A server reloads the session at most every 5 s, and renews it at most once a minute.
 	if reads > 120/5 || writes > 2 || reads == 0 || writes == 0 {
 		t.Errorf("%d reads and %d writes in two minutes, want 1-24 and 1-2", reads, writes)
 	}

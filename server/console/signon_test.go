@@ -184,6 +184,7 @@ func TestSessionEndsWhenItsGroupGrantIsRemoved(t *testing.T) {
 				c.SignOn = &on
 				row.change(s, c)
 			})
+			// The stub API responds with 418 to a call that reaches it.
 			if signedIn := after.isSignedIn(token); signedIn != row.wantSignedIn || (after.callAPI(token).Code == http.StatusTeapot) != signedIn {
 				t.Errorf("signed in = %v, want %v for both the session and API calls", signedIn, row.wantSignedIn)
 			}

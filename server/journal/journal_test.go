@@ -15,6 +15,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The journal is a server's local log of the claims that it let through while the store was down.
+// A cursor is an entry's position, from 1. Remove(n) deletes the entries up to cursor n.
+
+// onDisk configures a journal to use a temporary directory of the real file system.
 func onDisk(t *testing.T) func(*Config) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "journal")

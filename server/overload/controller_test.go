@@ -5,6 +5,11 @@ import (
 	"time"
 )
 
+// The controller adapts the concurrency limit after each window of latency samples. It compares
+// them with a baseline, the latency of an unloaded store, which it keeps for each kind of call
+// (class and batch size). A call is answered by the store, abandoned by its caller, or dropped
+// (rejected or timed out) downstream. The number passed with a class is the call's batch size.
+
 // windowDriver feeds sample windows to a concurrency limit controller.
 type windowDriver struct {
 	*Controller
@@ -68,7 +73,7 @@ func TestLimitGrowsWhileLatencyIsNormalAndShrinksOtherwise(t *testing.T) {
 		before := w.Limit()
 		w.runSaturated(20, row.call(w))
 		if after := w.Limit(); !row.want(before, after) {
-			t.Errorf("%s: but the limit went from %d to %d", name, before, after)
+			t.Errorf("%s: not satisfied, the limit went from %d to %d", name, before, after)
 		}
 	}
 }
@@ -179,7 +184,13 @@ func TestOverloadIsArrivalsPerAdmissionAndDecaysToOne(t *testing.T) {
 	for _, row := range []struct {
 		admitted, shed int
 		want           float64
-	}{{100, 0, 1}, {100, 200, 3}, {0, 0, 1}, {0, 5, 5}, {0, 1000, overloadMax}} {
+	}{
+		{admitted: 100, shed: 0, want: 1},
+		{admitted: 100, shed: 200, want: 3},
+		{admitted: 0, shed: 0, want: 1},
+		{admitted: 0, shed: 5, want: 5}, // no admissions count as one
+		{admitted: 0, shed: 1000, want: overloadMax},
+	} {
 		c := NewController(100)
 		for range 20 {
 			for range row.admitted {

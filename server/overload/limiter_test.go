@@ -53,6 +53,10 @@ func TestEveryClassHasADistinctName(t *testing.T) {
 	}
 }
 
+// A call enters the limiter (Enter), which counts it as in flight, and then waits for a concurrency
+// slot (Work). The priority classes are, from the highest: Finish (completions, extensions and
+// releases), Claim, Read and Console. A new limiter has limitStart slots.
+
 // limiterFixture runs concurrent calls against a limiter inside a synctest bubble.
 type limiterFixture struct {
 	t       *testing.T
@@ -301,7 +305,7 @@ func TestFullQueueRefusesOnlyItsOwnClass(t *testing.T) {
 		c.hold(Claim)()
 		limit := c.limiter.Limit()
 		releases := c.fill(Claim)
-		for range limit / 2 { // 50 ms of calls that take 100 ms
+		for range limit / 2 { // QueueWait is 50 ms and a call takes 100 ms, so half a call per slot fits
 			c.queue(context.Background(), "", Claim)
 		}
 		var ticket Ticket
@@ -341,6 +345,7 @@ func TestCallsInFlightAreBoundedByTheCeiling(t *testing.T) {
 	}
 }
 
+// The delay is overload × 100 ms × (0.5 + rand), clamped to between 0.1 s and 3.2 s.
 func TestRetryAfterGrowsWithOverloadAndIsJittered(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ overload, rand, want float64 }{
@@ -375,6 +380,7 @@ func TestBusyWindowTimesOnlyOneCallInEight(t *testing.T) {
 	for range 10 * denseStep {
 		admitOnce(t.Context(), t, l)
 	}
+	// One in denseStep (8) calls is timed: 10 samples, with two clock reads each.
 	if reads != 20 || l.mu.control.samples.seen != windowDense+10 {
 		t.Errorf("%d clock reads and %d samples for %d calls in a busy window, want 20 and 10", reads, l.mu.control.samples.seen-windowDense, 10*denseStep)
 	}

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// Goodput is the rate of calls that succeed before their clients time out. s.goodput(from, to)
+// averages it over those seconds of the simulation. generateLoad takes a rate and a duration.
+
 func TestGoodputHoldsAtTripleLoadAndSheddingStopsAfterwards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: simulates sustained overload")
@@ -130,7 +133,7 @@ func TestOverloadShedsLowerClassesFirst(t *testing.T) {
 		s.generateLoad(3*capacity, 20*time.Second, func(n int) {
 			ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
 			defer cancel()
-			switch class := n % 10; { // of 1500: 300 finish, 600 claim, 300 read, 300 list
+			switch class := n % 10; { // 1500 calls a second, from the highest priority: 300 finish, 600 claim, 300 read, 300 console
 			case class < 2:
 				_ = s.serve(ctx, Finish)
 			case class < 6:
@@ -155,6 +158,7 @@ func TestOverloadShedsLowerClassesFirst(t *testing.T) {
 		if n := s.limiter.Shed(Finish); n > 0 {
 			t.Errorf("%d finish calls were shed, want 0", n)
 		}
+		// The finish calls leave 200 of the capacity of 500, and claims must get most of that.
 		if good[Claim] < 5*(good[Read]+good[Console]) || good[Claim] < 150 {
 			t.Errorf("%.0f claims per second are served, want at least 150 and five times the lower classes", good[Claim])
 		}

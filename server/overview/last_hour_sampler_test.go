@@ -17,6 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// A Meter keeps the last hour of claim counts as Steps (120) sampling steps of 30 s, oldest first.
+
 // push takes running totals. series returns the increase in each of the last Steps steps.
 func TestRingKeepsTheIncrementsOfTheLatestSteps(t *testing.T) {
 	t.Parallel()
@@ -67,7 +69,7 @@ func TestQuantileInterpolatesObservationsSinceTheLastSample(t *testing.T) {
 	}
 }
 
-// newSteppedMeter returns a meter and a function that ends its current sampling step.
+// newSteppedMeter returns a meter and a function that ends its current 30 s sampling step.
 func newSteppedMeter(t *testing.T, gatherer prometheus.Gatherer) (*Meter, func()) {
 	t.Helper()
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -332,6 +334,7 @@ func TestMetricsAreGatheredOnRequestAndOncePerStep(t *testing.T) {
 		m.Add(1, claim.Granted, 60)
 		latency.WithLabelValues("BatchClaim").Observe(.05)
 		step()
+		// 60 claims in a step of 30 s are 2 per second.
 		if rate, p99 := m.LatestStep(); rate != 2 || p99 <= .01 || p99 > .1 || gathered != round {
 			t.Errorf("%v claims/s, p99 %v s, %d Gather calls; want 2 claims/s, 10-100 ms, %d calls", rate, p99, gathered, round)
 		}

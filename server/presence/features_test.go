@@ -19,6 +19,7 @@ func TestRequireFailsWhileAnEarlierReleaseHasAHeartbeat(t *testing.T) {
 	if err := w.PutNote(t.Context(), notePrefix+"old", []byte(`{"name":"old","version":"v0"}`), ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
+	// The old server sends no more heartbeats. It blocks the feature until ForgottenAfter has passed.
 	for _, state := range []string{"running", "silent"} {
 		unsupported, ok := errors.AsType[*UnsupportedError](p.Require(t.Context(), ConsumerAliases))
 		if !ok || unsupported.Server.ID != "old" {

@@ -73,6 +73,11 @@ func seededStore(t *testing.T) *countingReader {
 
 // The tenant has reached one quota at a time. Screen must refuse a claim only if
 // granting it would add to that quota.
+//
+// An event is in doubt if its lease expired and its policy allows no further attempt, because
+// it has Hold or has reached AttemptsMax ("capped"). A grant under such a policy may therefore add
+// to the InDoubt quota. A one-shot claim carries its result, so it takes no lease. In the rows
+// marked "own", the attempt that created the record claims again.
 func TestFullQuotaRefusesOnlyClaimsThatWouldIncreaseIt(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
@@ -80,25 +85,26 @@ func TestFullQuotaRefusesOnlyClaimsThatWouldIncreaseIt(t *testing.T) {
 		edit      func(*claim.Request)
 		refusedBy []What // the quotas that refuse the claim
 	}{
-		"absent":            {event: "absent", refusedBy: []What{LiveLeases, Keys, Bytes}},
-		"absent, hold":      {event: "absent", edit: func(r *claim.Request) { r.Policy.Hold = true }, refusedBy: []What{LiveLeases, Keys, Bytes, InDoubt}},
-		"absent, capped":    {event: "absent", edit: func(r *claim.Request) { r.Policy.AttemptsMax = 3 }, refusedBy: []What{LiveLeases, Keys, Bytes, InDoubt}},
-		"absent, one-shot":  {event: "absent", edit: func(r *claim.Request) { r.Record = &claim.Completion{}; r.Policy.Hold = true }, refusedBy: []What{Keys, Bytes}},
-		"absent, too old":   {event: "absent", edit: func(r *claim.Request) { r.InsertBefore = 1 }},
-		"expired":           {event: "expired", refusedBy: []What{LiveLeases, Keys, Bytes}},
-		"duplicate":         {event: "completed"},
-		"mismatch":          {event: "completed", edit: func(r *claim.Request) { r.Digests = []claim.Digest{{Scheme: "s", Value: []byte{1}}} }},
-		"duplicate, own":    {event: "completed", edit: sameAttempt},
-		"in progress":       {event: "live"},
-		"in progress, own":  {event: "live", edit: sameAttempt},
-		"released":          {event: "released", refusedBy: []What{LiveLeases}},
-		"released, own":     {event: "released", edit: sameAttempt},
-		"lapsed":            {event: "lapsed", refusedBy: []What{LiveLeases}},
-		"lapsed, own":       {event: "lapsed", edit: sameAttempt}, // a resend adds nothing
-		"lapsed, in doubt":  {event: "lapsed-hold"},
-		"recovery":          {event: "lapsed-hold", edit: func(r *claim.Request) { r.Recover = claim.Fence(seededAt.UnixMicro()) }, refusedBy: []What{LiveLeases}},
-		"lapsed, capped":    {event: "lapsed-capped", refusedBy: []What{LiveLeases, InDoubt}},
-		"lapsed, by policy": {event: "lapsed", edit: func(r *claim.Request) { r.Policy.Hold = true }, refusedBy: []What{LiveLeases}},
+		"absent":           {event: "absent", refusedBy: []What{LiveLeases, Keys, Bytes}},
+		"absent, hold":     {event: "absent", edit: func(r *claim.Request) { r.Policy.Hold = true }, refusedBy: []What{LiveLeases, Keys, Bytes, InDoubt}},
+		"absent, capped":   {event: "absent", edit: func(r *claim.Request) { r.Policy.AttemptsMax = 3 }, refusedBy: []What{LiveLeases, Keys, Bytes, InDoubt}},
+		"absent, one-shot": {event: "absent", edit: func(r *claim.Request) { r.Record = &claim.Completion{}; r.Policy.Hold = true }, refusedBy: []What{Keys, Bytes}},
+		"absent, too old":  {event: "absent", edit: func(r *claim.Request) { r.InsertBefore = 1 }},
+		"expired":          {event: "expired", refusedBy: []What{LiveLeases, Keys, Bytes}},
+		"duplicate":        {event: "completed"},
+		"mismatch":         {event: "completed", edit: func(r *claim.Request) { r.Digests = []claim.Digest{{Scheme: "s", Value: []byte{1}}} }},
+		"duplicate, own":   {event: "completed", edit: sameAttempt},
+		"in progress":      {event: "live"},
+		"in progress, own": {event: "live", edit: sameAttempt},
+		"released":         {event: "released", refusedBy: []What{LiveLeases}},
+		"released, own":    {event: "released", edit: sameAttempt},
+		"lapsed":           {event: "lapsed", refusedBy: []What{LiveLeases}},
+		"lapsed, own":      {event: "lapsed", edit: sameAttempt}, // a resend adds nothing
+		"lapsed, in doubt": {event: "lapsed-hold"},
+		// Recover takes an in-doubt event over, given the fencing token of its last grant.
+		"recovery":                           {event: "lapsed-hold", edit: func(r *claim.Request) { r.Recover = claim.Fence(seededAt.UnixMicro()) }, refusedBy: []What{LiveLeases}},
+		"lapsed, capped":                     {event: "lapsed-capped", refusedBy: []What{LiveLeases, InDoubt}},
+		"lapsed, hold only in the new claim": {event: "lapsed", edit: func(r *claim.Request) { r.Policy.Hold = true }, refusedBy: []What{LiveLeases}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -9,7 +9,9 @@ import (
 )
 
 // An audit recounts a tenant's usage from the store in steps. An urgent audit delays
-// each step by an amount that depends on the last step and on the claims per second.
+// each step by 3 times the last step's duration. From 1000 claims per second, it also reads at most
+// max(2000, claimRate/4) records per second. For that limit, a step counts as at most twice the
+// records that it read that are older than the audit.
 func TestUrgentAuditDelayGrowsWithLoadAndStoreLatency(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
@@ -18,14 +20,14 @@ func TestUrgentAuditDelayGrowsWithLoadAndStoreLatency(t *testing.T) {
 		claimRate float64
 		want      time.Duration
 	}{
-		"Idle":              {auditStep{5 * ms, 1000, 1000}, 999, 15 * ms},
-		"Busy":              {auditStep{5 * ms, 1000, 1000}, 1000, 495 * ms},
-		"VeryBusy":          {auditStep{5 * ms, 15_000, 15_000}, 60_000, 995 * ms},
-		"SlowStore":         {auditStep{200 * ms, 1000, 1000}, 1000, 600 * ms},
+		"Idle":              {auditStep{5 * ms, 1000, 1000}, 999, 15 * ms},         // 3 × 5 ms
+		"Busy":              {auditStep{5 * ms, 1000, 1000}, 1000, 495 * ms},       // 1000 records at 2000/s, less the step's 5 ms
+		"VeryBusy":          {auditStep{5 * ms, 15_000, 15_000}, 60_000, 995 * ms}, // 15,000 records at 15,000/s, less 5 ms
+		"SlowStore":         {auditStep{200 * ms, 1000, 1000}, 1000, 600 * ms},     // 3 × 200 ms
 		"StalledStore":      {auditStep{time.Minute, 1000, 1000}, 0, stepDelayMax},
-		"TenantHasDoubled":  {auditStep{5 * ms, 1000, 500}, 1000, 495 * ms},
-		"TenantOutgrewScan": {auditStep{5 * ms, 1000, 125}, 1000, 120 * ms},
-		"OnlyNewerRecords":  {auditStep{5 * ms, 1000, 0}, 1000, 15 * ms},
+		"TenantHasDoubled":  {auditStep{5 * ms, 1000, 500}, 1000, 495 * ms}, // 2 × 500 records at 2000/s, less 5 ms
+		"TenantOutgrewScan": {auditStep{5 * ms, 1000, 125}, 1000, 120 * ms}, // 2 × 125 records at 2000/s, less 5 ms
+		"OnlyNewerRecords":  {auditStep{5 * ms, 1000, 0}, 1000, 15 * ms},    // 3 × 5 ms
 	} {
 		if got := c.step.urgentDelay(c.claimRate); got != c.want {
 			t.Errorf("%s: delay = %v, want %v", name, got, c.want)
@@ -47,6 +49,7 @@ func TestUrgentAuditSlowsDownOnlyWhileClaimsArrive(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
+		// A step of 1000 records takes 500 ms under this load, so steps start at 1.2 s and 1.7 s.
 		if got := server.Stats().Steps; got != 2 {
 			t.Errorf("%d audit steps under load, want 2", got)
 		}
@@ -75,7 +78,8 @@ func TestFirstClaimStartsANewTenantsAudit(t *testing.T) {
 	})
 }
 
-// An audit compacts after each step and may see hundreds of consumers, so spare capacity adds up.
+// An audit counts each consumer's keys in bins by expiry time, and merges bins after each step.
+// It may see hundreds of consumers, so spare slice capacity adds up.
 func TestCompactionReleasesTheMemoryOfMergedBins(t *testing.T) {
 	t.Parallel()
 	h := histogram{}

@@ -58,6 +58,8 @@ func (w *cluster) withLock(f func()) {
 	f()
 }
 
+// Tally reads the store. It records each step of an audit, the background recount of a tenant's
+// records, and fails the step if auditStepHook does. Counts of unfinished claims pass through.
 func (w *cluster) Tally(ctx context.Context, step storage.TenantStep) (storage.Tallied, error) {
 	if step.Unfinished {
 		return w.records.Tally(ctx, step)
@@ -76,6 +78,8 @@ func (w *cluster) Tally(ctx context.Context, step storage.TenantStep) (storage.T
 	return tallied, err
 }
 
+// Apply writes to the registry. The hook's first error rejects the write, and its second one
+// replaces the reply to a write that was applied.
 func (w *cluster) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
 	w.mu.Lock()
 	w.mu.registryWrites++
@@ -111,6 +115,7 @@ func (w *cluster) insertRecords(id claim.TenantID, consumer string, n int) {
 	}
 }
 
+// replica is one server: its quotas, and the Census that audits usage in the background.
 type replica struct {
 	*Census
 	quotas *Quotas

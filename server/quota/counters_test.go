@@ -225,6 +225,7 @@ func TestEachRecordCountsOnceDespiteRegistryFaults(t *testing.T) {
 }
 
 // Every claim has its own consumer and lease, and the counters are never flushed.
+// Changes are the unflushed key counts. A cohort is a group of leases that expire at about the same time.
 func TestUnflushedCountersStayExactInBoundedMemory(t *testing.T) {
 	t.Parallel()
 	q, clock := newTestQuotas(t)
@@ -255,6 +256,7 @@ func (s *endlessStore) Tally(_ context.Context, step storage.TenantStep) (storag
 	return storage.Tallied{Now: claim.FromTime(time.Now()), Cursor: []byte("more")}, nil
 }
 
+// A routine audit reads 1000 records every 2 s, which is 30,000 a minute for all servers together.
 func TestIdleAuditReadRateIsBoundedOnAHugeStore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -275,6 +277,7 @@ func TestIdleAuditReadRateIsBoundedOnAHugeStore(t *testing.T) {
 	})
 }
 
+// The scan of unfinished claims never reaches the end of this store, so its count is incomplete.
 func TestTruncatedLeaseScanKeepsThisServersOwnGrants(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

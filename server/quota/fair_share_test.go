@@ -14,18 +14,19 @@ import (
 func TestFairShareAppliesOnlyWhenTenantsCompeteForSlots(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
+		// A tenant may use the fraction share of the limit. alone means that no other tenant is active.
 		mine, all, limit int64 // this tenant's calls, all calls, and the concurrency limit
 		share            float64
 		alone, fits      bool
 	}{
-		"slots are free":           {60, 63, 64, 0.5, false, true},
-		"slots are short":          {32, 64, 64, 0.5, false, false},
-		"one below the share":      {31, 64, 64, 0.5, false, true},
-		"alone":                    {500, 500, 64, 0.5, true, true},
-		"one slot":                 {0, 1, 1, 0.5, false, true},
-		"one slot, and one inside": {1, 1, 1, 0.5, false, false},
-		"switched off":             {63, 64, 64, 1, false, true},
-		"a newcomer always fits":   {0, 10_000, 8, 0.5, false, true},
+		"slots are free":         {60, 63, 64, 0.5, false, true},
+		"slots are short":        {32, 64, 64, 0.5, false, false},
+		"one below the share":    {31, 64, 64, 0.5, false, true},
+		"alone":                  {500, 500, 64, 0.5, true, true},
+		"one slot":               {0, 1, 1, 0.5, false, true},
+		"one slot, already held": {1, 1, 1, 0.5, false, false},
+		"switched off":           {63, 64, 64, 1, false, true},
+		"a newcomer always fits": {0, 10_000, 8, 0.5, false, true},
 	} {
 		if got := withinShare(row.mine, row.all, row.limit, row.share, row.alone); got != row.fits {
 			t.Errorf("%s: withinShare = %v, want %v", name, got, row.fits)
@@ -38,6 +39,7 @@ func TestTenantOverItsShareIsRefusedWhileOthersAreActive(t *testing.T) {
 	t.Parallel()
 	q, clock := newTestQuotas(t)
 	var slots []Slot
+	// enter starts a call of a tenant, and checks whether it is admitted. finishes marks a completion.
 	enter := func(id claim.TenantID, finishes, want bool) {
 		t.Helper()
 		s, ok := q.Enter(id, 4, finishes)
@@ -76,6 +78,7 @@ func TestNoisyTenantBarelySlowsTheOthers(t *testing.T) {
 	t.Parallel()
 	seed := testseed.New(t)
 	for _, quiet := range []time.Duration{33 * time.Millisecond, 200 * time.Millisecond, time.Second} {
+		// The last two arguments are the noisy tenant's load and the share. A share of 1e6 never applies.
 		base := simulateQuietP50(t, seed, quiet, 0, ShareDefault)
 		fair := simulateQuietP50(t, seed, quiet, 3, ShareDefault)
 		unshared := simulateQuietP50(t, seed, quiet, 3, 1e6)

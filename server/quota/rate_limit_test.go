@@ -53,7 +53,7 @@ func TestRequestsBeyondTheBurstAreRefusedPerTenant(t *testing.T) {
 	if e := q.TakeRequest(testTenant+1, l); e.Over() {
 		t.Errorf("another tenant was refused: %v", e)
 	}
-	// Finishing is charged and never refused.
+	// Completions are charged and never refused. These 5 put the empty bucket a second into debt.
 	for range 5 {
 		q.ChargeRequest(testTenant, l)
 	}
@@ -80,6 +80,7 @@ func TestChargedItemsDelayLaterClaims(t *testing.T) {
 	t.Parallel()
 	q, clock := newTestQuotas(t)
 	l := &Limits{Items: 1000}
+	// The burst of 2000 leaves a debt of 1000 items. That takes 1 s to pay, and the next item 1 ms more.
 	q.ChargeItems(testTenant, l, 3000)
 	if n, after := q.TakeItems(testTenant, l, 1); n != 0 || after != time.Second+time.Millisecond {
 		t.Errorf("in debt: TakeItems = %d, %v, want 0, 1.001s", n, after)

@@ -52,6 +52,7 @@ func TestPeekRefusesOnlyRecentlyRefusedTenantsAndChargesNothing(t *testing.T) {
 	}
 }
 
+// Standing is the tenant's quota status for a batch of that many claims.
 func TestTakeClaimsEqualsTakeItemsFollowedByStanding(t *testing.T) {
 	t.Parallel()
 	combined, _ := newTestQuotas(t)

@@ -46,7 +46,7 @@ func TestLaggingCountKeepsRecentChanges(t *testing.T) {
 }
 
 // laggingInDoubtStore reports counts that are one second old. It has three claims in
-// doubt, and one of them is resolved at the given time.
+// doubt (their leases expired, and they await an operator). One is resolved at the given time.
 type laggingInDoubtStore struct{ resolved time.Time }
 
 func (s laggingInDoubtStore) Tally(context.Context, storage.TenantStep) (storage.Tallied, error) {

@@ -7,6 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
+// Each step refills the bucket up to its time, takes tokens, and then charges some. A new bucket
+// is full, with a burst of two seconds of the rate. The debt is at most DebtMax of the rate.
 func TestTokenBucketRefillsAtItsRateWithBoundedBurstAndDebt(t *testing.T) {
 	t.Parallel()
 	type step struct {
@@ -28,7 +30,7 @@ func TestTokenBucketRefillsAtItsRateWithBoundedBurstAndDebt(t *testing.T) {
 			{time.Hour, 10, 100, 0, 20, 2 * time.Second},
 		},
 		"charges go into debt, and are paid before anything is admitted": {
-			{0, 10, 0, 50, 0, 3100 * time.Millisecond},
+			{0, 10, 0, 50, 0, 3100 * time.Millisecond}, // 50 - 20 tokens of debt and 1 more, at 10 a second
 			{3 * time.Second, 10, 1, 0, 0, 100 * time.Millisecond},
 			{3100 * time.Millisecond, 10, 1, 0, 1, 100 * time.Millisecond},
 		},
@@ -43,10 +45,10 @@ func TestTokenBucketRefillsAtItsRateWithBoundedBurstAndDebt(t *testing.T) {
 		},
 		"a higher limit holds from the next call on, not before": {
 			{0, 10, 20, 0, 20, 100 * time.Millisecond},
-			{time.Second, 1000, 2000, 0, 10, 1990 * time.Millisecond},
+			{time.Second, 1000, 2000, 0, 10, 1990 * time.Millisecond}, // the past second refilled at the old rate
 			{2 * time.Second, 1000, 2000, 0, 1000, time.Second},
 		},
-		"a higher limit does not make up for a long time": {
+		"a higher limit does not apply to the idle time before it": {
 			{0, 10, 20, 0, 20, 100 * time.Millisecond},
 			{100 * time.Second, 1000, 2000, 0, 1000, time.Second},
 		},

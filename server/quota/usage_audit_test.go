@@ -28,6 +28,7 @@ func TestAnotherServerResumesAnAuditWithoutRereading(t *testing.T) {
 		w := newCluster(t, 1)
 		w.insertRecords(1, "mail", 3500)
 		w.mu.auditStepHook = func(claim.TenantID) error { time.Sleep(time.Second); return nil }
+		// With steps that take a second, server a reads 2 of the 4 pages before it stops.
 		a := w.startReplica("a")
 		time.Sleep(7 * time.Second)
 		a.stop()
@@ -121,6 +122,7 @@ func TestClaimsOfAnOldReleaseAreCountedAfterItStops(t *testing.T) {
 		w.putJob(registry.Job{ID: JobID(1), Tenant: 1, Kind: JobKind, State: registry.JobRunning, Params: json.RawMessage(`{"total":{"keys":9}}`)})
 		cfg := CensusConfig{Tenants: w.tenants, Owner: "new", Registry: w, Store: w, Interval: 1000 * time.Hour}
 		a := w.startWithConfig(cfg)
+		// Act as the old server: renew its lease, mark a recount, and store a claim without counting it.
 		for i := range 5 {
 			l, held, err := w.Lease(t.Context(), LeaseName, "old", leaseTTL)
 			if err != nil || !held {

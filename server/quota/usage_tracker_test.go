@@ -9,7 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// There is one finding per tenant, quota and month, whichever server does the counting.
+// A finding is a problem recorded for an operator. There is one per tenant, quota and month,
+// whichever server does the counting.
 func TestFindingIsRaisedOnceAMonthAt80PercentOfAQuota(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -23,6 +24,7 @@ func TestFindingIsRaisedOnceAMonthAt80PercentOfAQuota(t *testing.T) {
 		})
 		a := w.startReplica("a")
 		time.Sleep(IntervalDefault + 2*LookDefault)
+		// Tenant 1 has 80 of 100 keys, and tenant 2 only 79. The exceeded lease quota raises no finding.
 		found := w.findings()
 		if len(found) != 1 || found[0].Tenant != 1 || found[0].Kind != "quota.keys" || found[0].State != registry.FindingOpen {
 			t.Fatalf("findings = %+v, want one open quota.keys finding for tenant 1", found)
@@ -31,6 +33,7 @@ func TestFindingIsRaisedOnceAMonthAt80PercentOfAQuota(t *testing.T) {
 		if err := json.Unmarshal(found[0].Details, &d); err != nil || d != (findingDetails{"keys", 80, 100}) {
 			t.Errorf("details = %+v (error %v), want 80 of 100 keys", d, err)
 		}
+		// An operator resolves the finding. Another server must not reopen it.
 		a.stop()
 		f := found[0]
 		f.State = registry.FindingResolved
@@ -42,6 +45,7 @@ func TestFindingIsRaisedOnceAMonthAt80PercentOfAQuota(t *testing.T) {
 		if found := w.findings(); len(found) != 1 || found[0].State != registry.FindingResolved || b.Stats().Failures != 0 {
 			t.Errorf("findings = %+v, stats = %+v; want the one finding still resolved and no failures", found, b.Stats())
 		}
+		// Tenant 2 gets a byte quota that its 79 records of about 200 bytes fill.
 		w.withLock(func() { w.mu.tenants[1].Limits.Bytes = 79*200 + 100 })
 		time.Sleep(IntervalDefault + LookDefault)
 		if found := w.findings(); len(found) != 2 {
@@ -57,6 +61,7 @@ func TestFindingIsRaisedOnceAMonthAt80PercentOfAQuota(t *testing.T) {
 		if found := w.findings(); len(found) != 2 {
 			t.Errorf("in the same month: %d findings, want 2", len(found))
 		}
+		// Both tenants are still near a quota, so each gets a second finding in the new month.
 		time.Sleep(20 * time.Minute)
 		if found := w.findings(); len(found) != 4 {
 			t.Errorf("in the next month: %d findings, want 4", len(found))

@@ -16,6 +16,8 @@ func transition(kind claim.TransitionKind, body string) *claim.Transition {
 	return &claim.Transition{Kind: kind, Completion: &claim.Completion{Body: []byte(body)}}
 }
 
+// A takeover grants an event again after its lease expired. A one-shot claim carries its result.
+// A grant with less than the requested lease left is recognized as the reply to a resent claim.
 func TestEachDecisionAndTransitionUpdatesUsage(t *testing.T) {
 	t.Parallel()
 	r := claimRequest("event")

@@ -22,6 +22,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// A Meter measures how old each consumer's redelivered events are, and flushes its counts to the
+// registry, the metadata store that all servers share. A duplicate is late if it is older than the
+// consumer's redelivery window. TooOld records a refused event, with its age beyond the retention.
+
 // consumerOf identifies a consumer with a redelivery window of 4 h and a retention of 8 h.
 func consumerOf(tenant claim.TenantID, consumer string) *Of {
 	return &Of{Tenant: tenant, Consumer: consumer, Policy: &claim.Policy{Window: 4 * time.Hour, Retention: 8 * time.Hour}}
@@ -148,7 +152,7 @@ func TestMeterWithoutARegistryReportsItsOwnCounts(t *testing.T) {
 	m.Duplicate(o, 4*time.Hour) // exactly the window is not late
 	m.Duplicate(o, 4*time.Hour+1)
 	m.TooOld(o, time.Minute)
-	m.TooOld(o, -time.Minute) // a negative excess counts as a gap
+	m.TooOld(o, -time.Minute) // refused within the retention, as after a restore: counts in Gaps
 	m.Duplicate(consumerOf(1, ""), time.Second)
 	m.Duplicate(consumerOf(2, "orders"), time.Second)
 	got, err := m.Observed(t.Context(), 1, "orders")
@@ -215,6 +219,7 @@ func TestConsumersBeyondTheLimitAreCountedAsUnmeasured(t *testing.T) {
 		m.Duplicate(consumerOf(claim.TenantID(i+1), "c"), 9*time.Hour)
 	}
 	m.TooOld(consumerOf(claim.TenantID(SeriesMax+1), "c"), 0)
+	// One consumer still fit. The other 3 duplicates and the TooOld call are unmeasured.
 	if s := m.Stats(); s.Consumers != SeriesMax || s.Unmeasured != 4 || s.Late != 1 || s.TooOld != 1 {
 		t.Errorf("stats = %+v, want SeriesMax consumers, 4 unmeasured, 1 late and 1 too old", s)
 	}
@@ -259,6 +264,7 @@ func TestServersCountsAreSummedOnceAndSurviveRestarts(t *testing.T) {
 		if got := w.observed(c, consumerOf(2, "orders")); got != (Observed{Shared: true}) {
 			t.Errorf("another tenant has %+v, want no counts", got)
 		}
+		// Meter a wrote once in each of the 3 rounds, and once on shutdown.
 		if s := a.Stats(); s.Additions != 4 || s.Failures != 0 {
 			t.Errorf("stats = %+v, want 4 additions and no failures", s)
 		}
@@ -389,13 +395,15 @@ func TestCountsOfADeletedTenantAreNotStored(t *testing.T) {
 	})
 }
 
-// A resolved finding stays resolved until redeliveries exceed a new policy as well.
+// A finding is a problem recorded for an operator. Once resolved, it stays resolved until
+// redeliveries exceed a new policy as well.
 func TestLateRedeliveriesOpenOneFindingPerConsumer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t)
 		m, _ := w.startMeter()
 		o := consumerOf(1, "orders")
+		// step runs do, waits for a flush, and checks the state and the counts of the only finding.
 		step := func(what string, do func(), state registry.FindingState, late, tooOld uint64) *registry.Finding {
 			t.Helper()
 			do()
@@ -437,12 +445,14 @@ func TestLateRedeliveriesOpenOneFindingPerConsumer(t *testing.T) {
 		if f = step("late under a new policy", func() { m.Duplicate(o, 6*time.Hour) }, registry.FindingOpen, 1, 0); f.Assignee != "" {
 			t.Errorf("the reopened finding is assigned to %s, want no assignee", f.Assignee)
 		}
+		// The steps "one late", "one too old" and "late under a new policy" each wrote the finding.
 		if s := m.Stats(); s.Findings != 3 || s.Failures != 0 {
 			t.Errorf("stats = %+v, want 3 finding writes and no failures", s)
 		}
 	})
 }
 
+// A finding must belong to a tenant in the registry, which has no tenant 9.
 func TestTenantOutsideTheRegistryGetsCountsButNoFinding(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,6 +20,7 @@ func key(tenant claim.TenantID, event string) *claim.Key {
 
 func anyKey(*claim.Key) bool { return true }
 
+// A repeat is a further delivery of an event. Its counts expire Kept after the last one.
 func TestRepeatsAreCountedPerEventAndDecisionUntilExpiry(t *testing.T) {
 	t.Parallel()
 	m := New(start)
@@ -132,6 +133,7 @@ func TestConcurrentNotesLoseNoCounts(t *testing.T) {
 		})
 	}
 	all.Wait()
+	// Each of the 8 goroutines noted each of the 10 events 10 times.
 	for _, r := range m.Top(20, start, anyKey) {
 		if r.Total() != 80 {
 			t.Errorf("counts = %+v, want a total of 80", r)

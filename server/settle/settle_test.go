@@ -27,6 +27,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// While the store is down, a server may fail open: it lets handlers run without deduplication, and
+// logs each run in a local journal. A Settler later reconciles the journal with the store. It writes
+// an audit entry per consumer, and a finding (a problem for an operator) per consumer and kind of risk.
+
 // fixture holds a store, a registry with tenant 7, and a fail-open journal to reconcile.
 type fixture struct {
 	t             *testing.T
@@ -167,6 +171,7 @@ func (w *fixture) recordOutage() {
 	w.claim(key("billing", 21), attempt(121), digests, false)
 }
 
+// outageEntries is the number of journal entries that recordOutage writes. One is a resend.
 const outageEntries = 12
 
 // auditCounts is one consumer's summary in the audit log.
@@ -227,10 +232,13 @@ func (w *fixture) findings() map[string]int64 {
 	return out
 }
 
+// This is what reconciling recordOutage must report. The 10 entries of "orders" are 9 runs of 8 events:
+// 6 runs have no record, the records of events 10 and 11 are the runs' own, and event 12 has
+// another attempt's record. In "billing", event 20 is the conflict and event 21 may run twice.
 var (
 	wantAudit = map[string]auditCounts{
-		"orders":  {10, 8, map[string]int64{"UNKNOWN_RUN": 6, "UNCHANGED": 2, "MAY_RUN_TWICE": 1}},
-		"billing": {2, 2, map[string]int64{"CONFLICT": 1, "MAY_RUN_TWICE": 1}},
+		"orders":  {Entries: 10, Events: 8, Attempts: map[string]int64{"UNKNOWN_RUN": 6, "UNCHANGED": 2, "MAY_RUN_TWICE": 1}},
+		"billing": {Entries: 2, Events: 2, Attempts: map[string]int64{"CONFLICT": 1, "MAY_RUN_TWICE": 1}},
 	}
 	wantFindings = map[string]int64{
 		"orders reconcile.unprotected_unknown": 6, "orders reconcile.may_run_twice": 1,
@@ -448,6 +456,7 @@ func TestConsumersBeyondTheLimitShareOneFindingPerKind(t *testing.T) {
 	w.setFaults(nil, nil)
 	w.settleOnce(s, 1)
 	page, err := w.registryModel.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	// The grouped consumers add two findings: one for 6 unknown runs, and one for the possible second run.
 	if err != nil || len(page.Findings) != individual+2 {
 		t.Fatalf("%d findings (error %v), want %d", len(page.Findings), err, individual+2)
 	}

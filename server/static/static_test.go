@@ -10,6 +10,8 @@ import (
 	"testing"
 )
 
+// The second argument of New is the Cache-Control value: Kept means immutable, and Asked means no-cache.
+
 func request(f *File, method, acceptEncoding string, ifNoneMatch ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "/", nil)
 	r.Header.Set("Accept-Encoding", acceptEncoding)

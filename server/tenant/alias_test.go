@@ -2,6 +2,7 @@ package tenant
 
 import "testing"
 
+// An alias is another name for a consumer. Its records are stored under the consumer's own name.
 func TestAliasSharesItsConsumersPolicyAndMustBeUnique(t *testing.T) {
 	t.Parallel()
 	build := func(consumers ...ConsumerConfig) (*Table, error) {
@@ -11,6 +12,7 @@ func TestAliasSharesItsConsumersPolicyAndMustBeUnique(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The alias must survive the copy of the table that a store restore causes.
 	shop, _ := table.withRestore(Restored{At: 1}, nil).Tenant("shop")
 	if c, declared, err := shop.Consumer("new"); err != nil || !declared || !c.Policy.Hold || shop.StoredName("new") != "old" {
 		t.Errorf("the alias has policy %+v and stored name %q (error %v), want HOLD and old", c, shop.StoredName("new"), err)

@@ -11,6 +11,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A Syncer keeps the key cache current by calling the registry's Load. When a request has an
+// unknown key that may just have been created (MayBeNew), CatchUp waits for a new Load.
+
 func TestCatchUpFindsANewKey(t *testing.T) {
 	t.Parallel()
 	withSyncer(t, nil, func(w *syncFixture) {
@@ -52,6 +55,7 @@ func TestCatchUpLimitsItsLoadRateAndItsWaiters(t *testing.T) {
 			})
 		}
 		callers.Wait()
+		// CatchUp starts at most one Load every 100 ms. The periodic Loads add at most 10.
 		if loads := w.registry.loadCount() - before; loads > 110 {
 			w.Errorf("%d Loads in 10 s, want at most 110", loads)
 		}
@@ -90,6 +94,8 @@ func TestMalformedAndRevokedKeysAreNotNew(t *testing.T) {
 	})
 }
 
+// A server remembers the keys that have ended, in case a registry restore brings them back. It keeps
+// every revoked key, but only deletedKeysMax deleted ones. end(id).revoked is 0 for a forgotten key.
 func TestDeletedKeysAreForgottenOldestFirst(t *testing.T) {
 	t.Parallel()
 	r := newRevocations()

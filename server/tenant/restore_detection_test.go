@@ -15,6 +15,11 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The registry stores tenants, keys and jobs, and every write raises its revision. A server polls it
+// with Load for the changes since the revision that it knows. Restoring a backup loses writes and
+// reuses their revisions. The server must notice that, reload everything, and log a hint to run
+// "warifu restore mark". It writes lost revocations back to the registry after writeBackDelay.
+
 // keyCache imitates a component that caches keys from OnChange or from its own Loads. It keeps
 // the newer of two rows, and resets only when a full load has a lower revision.
 type keyCache struct {
@@ -192,6 +197,8 @@ func TestCachesConvergeAfterRandomRestoresWithoutARestart(t *testing.T) {
 	}
 }
 
+// Each row has the writes that the restore loses, and as many that follow it. Store time is
+// frozen, so both histories have the same revisions and the same commit times.
 func TestRestoreIsDetectedWhenRevisionAndCommitTimeAreReused(t *testing.T) {
 	t.Parallel()
 	create := func(i int) func(*restoreFixture) {
@@ -289,6 +296,7 @@ func TestRestoreIsDetectedHoweverManyWritesFollowIt(t *testing.T) {
 					if c.rewritesLostKey && n == 0 {
 						k = h.keys[2]
 					}
+					// A write must state the row's present version.
 					if n > 0 {
 						k.Version = int64(n)
 						if c.rewritesLostKey {
@@ -300,6 +308,8 @@ func TestRestoreIsDetectedHoweverManyWritesFollowIt(t *testing.T) {
 				}
 				h.registry.withLock(func() { h.registry.mu.loadErr = nil })
 				h.wait(c.within)
+				// Key 0 is in the backup. Key 1 stays revoked. Key 2 is lost unless it was written again.
+				// Key 3 exists only if a write after the restore created it, and key 4 never did.
 				for i, want := range []bool{true, false, c.rewritesLostKey, c.writesAfter > 1 || c.writesAfter == 1 && !c.rewritesLostKey, false} {
 					if got := h.accepts(h.credentials[h.keys[i].ID]); got != want {
 						t.Errorf("key %d accepted = %v, want %v", i, got, want)
@@ -389,6 +399,7 @@ func TestOrdinaryChangesAreNotReportedAsARestore(t *testing.T) {
 func TestCheckpointIsFoundAmongManyEntriesOfOneInstant(t *testing.T) {
 	t.Parallel()
 	withRestoreFixture(t, 1, func(h *restoreFixture) {
+		// The checkpoint's change is followed by 5 changes with the most audit entries, at the same time.
 		k := h.keys[0]
 		h.apply(registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(k)}})
 		for n := range 5 {

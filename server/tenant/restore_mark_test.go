@@ -52,7 +52,8 @@ func (m *markWriter) mark(seen *Marks, next RestoreMark) {
 	m.put(jobs...)
 }
 
-// A mark that cannot be read counts as open, at the time of its row.
+// A mark that cannot be read counts as open, at the time of its row. Two marks that each replace
+// none were written concurrently. Scribble overwrites a stored row with the given text.
 func TestMarksCombineToTheLatestTimeAndOpenIfAnyIsOpen(t *testing.T) {
 	t.Parallel()
 	none := &Marks{}
@@ -160,7 +161,7 @@ func TestRestoreMarkAppliesOnEveryServerWithin5s(t *testing.T) {
 					}
 				}
 			}
-			if len(versions[0]) != 3*4 || len(versions[1]) != 3*4 { // 3 policies, as undeclared consumers share the default, times 4 marks
+			if len(versions[0]) != 3*4 || len(versions[1]) != 3*4 { // each of the 4 mark states gives new versions to 3 policies: 2 declared ones and the default
 				w.Errorf("policy versions = %v, want 12 distinct ones on each server", versions)
 			}
 		})
@@ -241,6 +242,7 @@ func (j *flakyJobs) Jobs(ctx context.Context, q registry.JobQuery) (registry.Job
 	return j.RegistryModel.Jobs(ctx, q)
 }
 
+// Two servers detect the same restore of a backup. A finding is a problem recorded for an operator.
 func TestDetectedRestoreRaisesOneFindingButSetsNoMark(t *testing.T) {
 	t.Parallel()
 	for name, writesAfter := range map[string]int{"no writes after the restore": 0, "revision reused": 1} {

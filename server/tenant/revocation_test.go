@@ -12,6 +12,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A rollback restores the registry (the store of tenants and keys) from a backup, and so loses
+// recent writes. Backup returns the function that does this. A revision counts the registry's writes.
+
 // readOnly fails every Apply until it is made writable.
 type readOnly struct {
 	registry.Registry
@@ -50,6 +53,7 @@ func (w *syncFixture) putKey(key registry.Key) {
 	w.apply(registry.Change{Keys: []registry.Write[registry.Key]{registry.Put(key)}})
 }
 
+// checkStaysRejected tries the key four times a second for 35 s.
 func (w *syncFixture) checkStaysRejected(text string) {
 	w.Helper()
 	for range 4 * 35 {
@@ -113,6 +117,7 @@ func TestRevocationSurvivesRollback(t *testing.T) {
 	}
 }
 
+// A rotated key stays valid for an overlap, here a minute. A rollback must neither end nor extend it.
 func TestRollbackKeepsRotationOverlap(t *testing.T) {
 	t.Parallel()
 	withSyncer(t, nil, func(w *syncFixture) {

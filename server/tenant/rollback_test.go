@@ -11,6 +11,10 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// A rollback restores the registry (the store of tenants and consumers) from a backup, and so loses
+// recent writes. Renaming a consumer from "old" to "new" stores "new" as an alias, and its records
+// stay under "old". If the alias were lost, its events would run again, so servers write it back.
+
 // putConsumer stores the next version of a consumer of tenant 1.
 func (w *syncFixture) putConsumer(row registry.Consumer) {
 	w.Helper()
@@ -70,6 +74,7 @@ func TestAliasesSurviveARollback(t *testing.T) {
 				w.wait(10 * time.Second)
 				shop, _ := w.dir.Tenant("shop")
 				stored := w.storedConsumer("new").AliasOf
+				// If "new" resolves to itself, the registry must have no alias.
 				if cached := shop.StoredName("new"); cached != c.want || stored != c.want && (stored != "" || c.want != "new") {
 					t.Errorf("the name stands for %q in the cache and is an alias of %q in the registry, want %q", cached, stored, c.want)
 				}
@@ -97,6 +102,8 @@ func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 	})
 }
 
+// Records already exist under the name "new", and the alias would hide them. The server records
+// a finding for the operator instead.
 func TestLostAliasIsNotWrittenBackOverRecords(t *testing.T) {
 	t.Parallel()
 	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) {
@@ -135,6 +142,8 @@ func TestLostAliasIsNotGivenToATenantThatReusesTheID(t *testing.T) {
 	})
 }
 
+// The restore loses two revisions, which a revocation and a restore mark then reuse. The mark is an
+// operator's note that the store has lost records.
 func TestOneRefreshLoadsChangesThatReuseACachedRevision(t *testing.T) {
 	t.Parallel()
 	withSyncer(t, nil, func(w *syncFixture) {

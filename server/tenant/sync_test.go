@@ -21,6 +21,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
+// A Syncer polls the registry, the store of tenants and keys, with Load: once a second in these
+// tests. Refresh forces a Load. Seen saves the times at which keys were last used.
+
 // slowRegistry wraps the model registry with injectable delays and errors.
 type slowRegistry struct {
 	*storagetest.RegistryModel
@@ -294,6 +297,7 @@ func TestFailedLoadsKeepTheLastTableInEffect(t *testing.T) {
 	withSyncer(t, func(w *syncFixture, _ *SyncConfig) { w.registry.mu.loadErr = storage.ErrUnavailable }, func(w *syncFixture) {
 		text, key := w.addShop()
 		w.wait(4500 * time.Millisecond)
+		// Loads ran at 0, 1, 2, 3 and 4 s. The next one, at 5 s, succeeds.
 		if s := w.sync.Stats(); !errors.Is(w.sync.Ready(), ErrNotLoaded) || w.sync.Age() != 4500*time.Millisecond || s.LoadFailures != 5 || s.Loads != 5 {
 			t.Errorf("before the first success: Ready = %v, Age = %v, stats = %+v; want ErrNotLoaded, 4.5s and 5 failed Loads", w.sync.Ready(), w.sync.Age(), s)
 		}
@@ -353,6 +357,7 @@ func TestOnChangeRunsOncePerChangeBeforeItTakesEffect(t *testing.T) {
 		w.addShop()
 		w.wait(5 * time.Second)
 		w.stop()
+		// Revision 0 is the first Load, of the empty registry, and revision 1 adds the tenant.
 		if fmt.Sprint(revisions) != "[0 1]" {
 			t.Errorf("OnChange got revisions %v, want [0 1]", revisions)
 		}

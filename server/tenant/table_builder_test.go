@@ -18,6 +18,9 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// Rows merges the registry's stored tenants, consumers and keys, and builds the immutable Table that
+// requests read. Faulty counts the invalid rows. "Configured" tenants come from the configuration file.
+
 const (
 	active    = registry.TenantActive
 	suspended = registry.TenantSuspended
@@ -83,7 +86,10 @@ func TestScopeNamesRoundTripAndUnknownOnesAreRejected(t *testing.T) {
 func TestTenantStateDecidesAuthenticationAndVisibility(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[registry.TenantState]struct{ accepted, found, suspended bool }{
-		active: {true, true, false}, suspended: {true, true, true}, deleting: {false, true, false}, deleted: {}, 0: {}, 5: {},
+		active:    {accepted: true, found: true},
+		suspended: {accepted: true, found: true, suspended: true},
+		deleting:  {found: true},
+		deleted:   {}, 0: {}, 5: {},
 	} {
 		text, key := newKeyRow(7, "claim")
 		r := newRows(t, nil)
@@ -134,7 +140,7 @@ func TestInvalidConsumerRowFailsItsClaimsUntilRepaired(t *testing.T) {
 	r.Merge(&registry.Changes{Revision: 2, Consumers: []registry.Consumer{bad}})
 	shop, _ = r.Table().Tenant("shop")
 	if c, _, err := shop.Consumer("bad"); err != nil || c.Policy.Retention != 2*time.Hour || r.Faulty() != 0 {
-		t.Errorf("after the repair: %+v, %v with %d invalid rows; want a retention of 2 h and none", c, err, r.Faulty())
+		t.Errorf("after the repair: %+v, %v with %d invalid rows; want the default retention of twice the window and none", c, err, r.Faulty())
 	}
 	r.Merge(&registry.Changes{Revision: 3, Consumers: []registry.Consumer{{Head: registry.Head{Deleted: true}, Tenant: 7, Name: "bad"}}})
 	shop, _ = r.Table().Tenant("shop")

@@ -69,13 +69,14 @@ func TestPolicyValuesAreAcceptedUpToTheirLimitsOnly(t *testing.T) {
 			[]ConsumerConfig{{LeaseDefault: time.Second - 1}, {LeaseDefault: time.Minute + 1, LeaseMax: time.Minute}, {LeaseDefault: -1}}, "default lease",
 		},
 		{
-			"hold", []ConsumerConfig{{LeaseMax: time.Hour, HoldMax: time.Hour}, {HoldMax: 400 * day}},
+			"longest hold, including lease extensions", []ConsumerConfig{{LeaseMax: time.Hour, HoldMax: time.Hour}, {HoldMax: 400 * day}},
 			[]ConsumerConfig{{LeaseMax: time.Hour, HoldMax: time.Hour - 1}, {HoldMax: time.Hour}, {HoldMax: -1}}, "maximum hold",
 		},
 		{
 			"result", []ConsumerConfig{{ResultBytesMax: 1}, {ResultBytesMax: 512 << 10}},
 			[]ConsumerConfig{{ResultBytesMax: 512<<10 + 1}, {ResultBytesMax: -1}, {ResultBytesMax: math.MaxInt}}, "result limit",
 		},
+		// HOLD never runs an event again without an operator, but FAIL_OPEN runs it unchecked in an outage.
 		{
 			"HOLD and FAIL_OPEN", []ConsumerConfig{{Hold: true}, {OnUnavailable: FailOpen}, {Hold: true, OnUnavailable: FailOpen, AcceptHoldFailOpen: true}},
 			[]ConsumerConfig{{Hold: true, OnUnavailable: FailOpen}}, "HOLD and FAIL_OPEN contradict each other",

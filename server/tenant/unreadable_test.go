@@ -21,6 +21,7 @@ func TestCorruptRowIsDisabledUntilItIsReadableAgain(t *testing.T) {
 			Consumers: []registry.Write[registry.Consumer]{registry.Put(registry.Consumer{Tenant: 1, Name: "a/b", Hold: true}), registry.Put(registry.Consumer{Tenant: 1, Name: "c"})},
 		})
 		w.wait(2 * time.Second)
+		// These are the rows to corrupt, each with the JSON that repairs it. The key's is built below.
 		good := map[registry.Ref]string{
 			registry.TenantRef(1):                  `{"id":1,"name":"shop","state":1}`,
 			registry.ConsumerRef(1, "a/b"):         `{"tenant":1,"name":"a/b","hold":true}`,
@@ -58,6 +59,7 @@ func TestCorruptRowIsDisabledUntilItIsReadableAgain(t *testing.T) {
 		for ref := range good {
 			rewrite(ref, `{"id":[],"tenant":[]}`)
 			shop, known := w.dir.Tenant("shop")
+			// A corrupt tenant disables itself and both keys, a key only itself, and a consumer no key.
 			if known != (ref.Kind != registry.KindTenant) || w.accepts(text) != (ref.Kind == registry.KindConsumer) || w.accepts(other) != (ref.Kind != registry.KindTenant) {
 				w.Errorf("corrupt %s: tenant found = %v, first key accepted = %v, second = %v; want only what depends on that row disabled", ref, known, w.accepts(text), w.accepts(other))
 			}

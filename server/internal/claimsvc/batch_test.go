@@ -19,6 +19,7 @@ func (cs echo) Failed() bool { return cs == "?" }
 // reuse only if no item failed in the store.
 func TestBatchSkipsInvalidItemsAndKeepsResultPositions(t *testing.T) {
 	t.Parallel()
+	// An invalid item's response is the path of its invalid field "f".
 	for _, row := range []struct{ items, executed, responses, bufferAfter []string }{
 		{nil, nil, []string{}, nil},
 		{[]string{"a", "b"}, []string{"a", "b"}, []string{"a", "b"}, []string{"", ""}},

@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
+// The tenant cache does not know the consumer, so Key asks the Syncer to refresh it, which fails.
 // A restarted server finds queued requests whose clients have left. They must not count as an outage.
 func TestCanceledLookupOfAConsumerNameIsNoOutage(t *testing.T) {
 	t.Parallel()

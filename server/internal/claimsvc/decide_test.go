@@ -112,6 +112,8 @@ func TestClaimInAnOutageCountsAsInFlightButTakesNoSlot(t *testing.T) {
 	}
 }
 
+// To fail open is to return UNPROTECTED in an outage, so that the handler runs without deduplication.
+// The server must first log the run in its local journal. Without one, it returns an error.
 // The response has the time of the breaker's next probe. The logged error names the missing journal.
 func TestFailOpenConsumerFailsClosedWithoutAJournal(t *testing.T) {
 	t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/storage"
 )
 
+// To fail open is to let the handler run without deduplication instead of returning an error.
 // Failing open also needs the FAIL_OPEN policy, a client that allows it, and a connected caller.
 func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 	t.Parallel()
@@ -21,14 +22,14 @@ func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 		err        error
 		failsOpen  bool
 		reason     warifuv1.Reason // of the error that a fail-closed claim returns
-		notApplied bool
+		notApplied bool            // whether that error promises that nothing was written
 	}{
 		{storage.ErrUnavailable, true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
 		{apierr.BreakerOpen(0), true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
 		{storage.ErrUnknown, true, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false},
 		{storage.ErrDamaged, true, warifuv1.Reason_REASON_INTERNAL, false},
 
-		// Something is known about the key.
+		// The store failed after it had seen a record of the key, so the event may be a duplicate.
 		{storage.KeySeen(storage.ErrUnavailable), false, overloaded, true},
 		{storage.KeySeen(apierr.BreakerOpen(0)), false, overloaded, true},
 		{storage.KeySeen(storage.ErrUnknown), false, overloaded, false},

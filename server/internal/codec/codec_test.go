@@ -44,6 +44,8 @@ func field(number protowire.Number, value []byte, n int) []byte {
 func TestBinaryRequestWithTooManySubmessagesIsRefused(t *testing.T) {
 	t.Parallel()
 	pad := field(15, make([]byte, 30_000), 1) // makes the request long enough to be counted
+	// The numbers are protobuf fields: 1 is a batch's items, 4 is a claim's digests or a completion's
+	// metadata, 8 is the completion inside a claim, and 5 is the one inside a CompleteRequest.
 	rows := []struct {
 		name    string
 		data    []byte

@@ -27,11 +27,14 @@ func TestEntriesExpireWithTheRecord(t *testing.T) {
 	w.Log = w.newLog() // a restarted server finds the work
 	w.advance(0)
 	w.expectStored(0, 0)
+	// DroppedUntil would report entries that were lost before they expired.
 	if got := w.find(shop, "0").DroppedUntil; got != 0 {
 		t.Errorf("DroppedUntil = %d after normal expiry, want 0", got)
 	}
 }
 
+// An operator extends one record to 5 times the retention. The other is in doubt: its lease expired
+// under the HOLD policy, so it never expires until an operator resolves it.
 func TestEntriesOfExtendedRecordsStay(t *testing.T) {
 	w := newFixture(t)
 	w.completeAndRedeliver("extended")
@@ -106,6 +109,7 @@ func TestNewRecordStartsNewCounts(t *testing.T) {
 	}
 }
 
+// An operator's Forget discards the event's outcome, so that its next delivery is granted.
 func TestForgettingAnEventKeepsItsEntries(t *testing.T) {
 	w := newFixture(t)
 	w.claim("e", claim.Granted, completed)

@@ -17,6 +17,11 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The delivery log counts each event's duplicates, takeovers and refusals. Note buffers a count as
+// a delta, and flush, drain and saveAll store the deltas. DroppedUntil is the time up to which counts
+// may be missing. expectEntries takes decisions with their counts. expectStored takes the number of
+// stored events with a problem, such as MISMATCH or TOO_OLD, and then of the other, routine events.
+
 func TestFindMergesServersCountsPerConsumerAndDecision(t *testing.T) {
 	w := newFixture(t)
 	start := w.now()
@@ -190,6 +195,7 @@ func TestDuplicateFloodDisplacesNoProblemsOrOtherTenants(t *testing.T) {
 	w.claim("e", claim.Mismatch, otherDigest)
 	before := w.buffer.size[routine]
 	w.must(w.flush(t.Context(), 1))
+	// The mismatch is the 1 delta that is not routine.
 	if stored := before - w.buffer.size[routine] + 1; stored != flushDeltasMax {
 		t.Errorf("one flush stored %d deltas, want %d", stored, flushDeltasMax)
 	}
@@ -237,6 +243,7 @@ func TestOutageKeepsBoundedBuffer(t *testing.T) {
 	}
 	w.activity.write = nil
 	w.saveAll()
+	// One duplicate came before the loop, and one in each round.
 	w.expectEntries("e", "DUPLICATE 4")
 	w.expectStored(0, bufferTenantMax)
 	if w.buffer.size != [classes]int{} {

@@ -17,6 +17,10 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The delivery log counts each event's duplicates, takeovers and refusals. Find returns one event's
+// counts, and Problems lists the tenant's latest refusals, such as MISMATCH and TOO_OLD. DroppedUntil
+// is the time up to which counts may be missing. The head is the tenant's summary row.
+
 func anyConsumer(string) bool { return true }
 
 // Problems must return the newest entries that Find returns. Some entries have expired.
@@ -108,6 +112,7 @@ func TestCorruptEventIsSkippedButACorruptHeadFails(t *testing.T) {
 	if got := w.find(shop, "e"); len(got.Entries) != 0 || got.DroppedUntil != w.now() {
 		t.Errorf("a corrupt event: Find = %+v, want no entries and DroppedUntil now", got)
 	}
+	// The corrupt row can still be evicted, and blocks neither new entries nor the cleanup.
 	w.eventsMax[routine] = 1
 	w.completeAndRedeliver("other")
 	w.saveAll()

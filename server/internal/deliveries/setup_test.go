@@ -147,6 +147,7 @@ func (w *fixture) completeAndRedeliver(eventID string, edits ...requestOption) {
 	w.claim(eventID, claim.Duplicate, edits...)
 }
 
+// swap applies an operator's action, such as Forget, to the record of one of shop's events.
 func (w *fixture) swap(eventID string, kind claim.SwapKind, change func(*claim.Swap)) {
 	w.t.Helper()
 	found, err := w.records.Get(w.t.Context(), []claim.Key{newRequest(eventID).Key})
@@ -207,8 +208,8 @@ func (w *fixture) countRows(prefix string) int {
 	}
 }
 
-// expectStored checks how many of shop's events are stored, and that the head and
-// the indexes agree.
+// expectStored checks how many of shop's events are stored with a problem, such as MISMATCH, and
+// how many others. The indexes and the head, the tenant's summary row, must agree.
 func (w *fixture) expectStored(problems, others int) {
 	w.t.Helper()
 	h, _, err := w.readHead(w.t.Context(), shop)

@@ -18,7 +18,8 @@ func TestSummaryAttributesEachOutcomeToTheAttemptOrOperator(t *testing.T) {
 	}
 	granted, result := claim.Fresh(&req, 1, 0), &claim.Completion{Outcome: claim.Succeeded}
 	now := granted.LeaseUntil
-	// The lease has just expired under HOLD, so the operator acts on a claim in doubt.
+	// The lease has just expired, and the Hold policy allows no takeover. The claim is in doubt
+	// until an operator completes it, releases it for a retry, or forgets it.
 	operatorAction := func(kind claim.SwapKind) claim.Record {
 		v := claim.Verb{Kind: kind, Fence: granted.Fence, State: claim.InDoubt, Result: result, Actor: "op"}
 		_, swap := v.Rule(&granted, now)

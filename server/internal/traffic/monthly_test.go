@@ -13,6 +13,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
+// The recorder keeps monthly usage for each tenant. The fixture's clock starts an hour before the
+// end of March. step runs one flush, and grant and refuse take a tenant, a consumer and a count.
+
 func (f *fixture) month(at time.Time) *Month {
 	f.tb.Helper()
 	m, err := f.Month(f.tb.Context(), at)
@@ -26,6 +29,7 @@ func TestMonthKeepsItsPeakBytesAcrossOutagesAndRestarts(t *testing.T) {
 	t.Parallel()
 	const tenants = activity.RowsMax + 1
 	f := newFixture(t, tenants)
+	// sample makes every tenant report that many stored bytes for one sampling period.
 	sample := func(size int64) {
 		f.cfg.StoredBytes = func(claim.TenantID) int64 { return size }
 		for range sampleTicks {
@@ -69,7 +73,7 @@ func TestDeletedTenantsMonthlyArchiveCountsEachClaimOnce(t *testing.T) {
 	}
 	f.step()
 	f.grant(2, "orders", 100)
-	f.directory.Swap(tableOf(t, 1))
+	f.directory.Swap(tableOf(t, 1)) // only tenant 1 remains
 	for range 4 {
 		f.step()
 	}
@@ -78,6 +82,7 @@ func TestDeletedTenantsMonthlyArchiveCountsEachClaimOnce(t *testing.T) {
 		t.Fatalf("a purge that cannot archive = %v, want ErrUnavailable", err)
 	}
 	f.rows.write = nil
+	// Purge deletes the tenant's traffic rows (prefix "t") after archiving them. April has 10 + 100 grants.
 	for purges := range 3 {
 		for at, want := range map[time.Time]Counts{march: {metrics.QuotaExceeded: 1}, f.now: {claim.Granted: 110}} {
 			if got, err := f.month(at).Claims(t.Context(), 2); err != nil || got != want {

@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// An earlier release does not know observe mode. The rows that it shares count observed
-// claims as plain duplicates and mismatches, and separate subtotal rows hold the split.
+// In observe mode, a client runs every handler, and the server only reports what it would decide.
+// An earlier release does not know that mode. The rows that it shares count observed claims as
+// plain duplicates and mismatches, and separate subtotal rows hold the split.
 func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
@@ -22,6 +23,8 @@ func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
 	if got := *f.mustTotal(1, time.Hour, 12)["orders"]; got != (Counts{claim.Duplicate: 2, metrics.ObservedDuplicate: 4, metrics.ObservedMismatch: 6}) {
 		t.Errorf("report = %v, want 2 duplicates, 4 observed duplicates and 6 observed mismatches", got)
 	}
+	// Read the hourly row, the monthly row and the monthly subtotal row. Each shared row has
+	// 2 + 4 duplicates.
 	month := monthTier.key(f.now)
 	values, err := f.cfg.Store.Get(t.Context(), 1, []string{seriesTiers[2].key(f.now), month, observed.key(month)})
 	if err != nil || values[2] != nil {

@@ -21,6 +21,11 @@ import (
 	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
+// The Recorder counts claims per tenant, consumer and minute, and flushes them into rollup rows at
+// several resolutions, the tiers. Tenant 0 is the installation, whose rows are keyed by tenant name.
+// A row keeps only a limited number of consumers that the tenant has not declared, and sums the rest
+// under Overflow. A cell is one consumer's counts for one minute in memory.
+
 const day = 24 * time.Hour
 
 // faultyStore counts calls and lets a test replace Write.
@@ -215,6 +220,7 @@ func TestTotalsAreExactUnderFaults(t *testing.T) {
 		_ = r.drain(t.Context())
 	}
 	for _, span := range []time.Duration{time.Hour, day, 7 * day, RangeMax} {
+		// Each of the 3 servers counted one claim per round for each of the 3 tenants.
 		for id := range claim.TenantID(3) {
 			f.mustTotal(id+1, span, 3*rounds)
 		}
@@ -254,6 +260,8 @@ func TestFloodOfUndeclaredNamesDisplacesNoRealConsumer(t *testing.T) {
 	}
 	f.grant(1, "ordres", 5)
 	f.step()
+	// Each of the 3 rounds had 10,000 × 2 + 1 claims, and 5 more followed. The two names beyond the
+	// undeclared ones are "orders" and Overflow.
 	names := f.mustTotal(1, time.Hour, 60_008)
 	if len(names) != f.limits(1).Undeclared+2 || names["orders"].Total() != 3 || names["ordres"].Total() != 5 {
 		t.Errorf("names = %v, want a bounded list with 3 claims of orders and 5 of ordres", names.Busiest())
@@ -295,6 +303,7 @@ func TestFlushesAreBoundedAndReachEveryTenant(t *testing.T) {
 	f := newFixture(t, tenants)
 	for range tenants / flushTenantsMax {
 		f.grant(1, "orders", 1) // a busy tenant does not starve the others
+		// Only in the first round, give every tenant one claim.
 		if f.rows.writes.Swap(0) == 0 {
 			for id := range claim.TenantID(tenants) {
 				f.grant(id+1, "orders", 1)
@@ -307,6 +316,7 @@ func TestFlushesAreBoundedAndReachEveryTenant(t *testing.T) {
 	for id := range claim.TenantID(tenants - 1) {
 		f.mustTotal(id+2, RangeMin, 1)
 	}
+	// Every tenant had one claim, and tenant 1 one more in each round.
 	if names := f.mustTotal(activity.Installation, time.Hour, tenants+tenants/flushTenantsMax); len(names) != f.limits(0).Undeclared+1 {
 		t.Errorf("the installation's report has %d names, want the limit plus the overflow", len(names))
 	}
@@ -329,6 +339,7 @@ func TestOutageKeepsEveryCount(t *testing.T) {
 	f.step()
 	f.step()
 	f.mustTotal(1, day, minutes)
+	// There was one claim a minute. An hour's report covers 60 minutes and the current one.
 	f.mustTotal(1, time.Hour, 61)
 	f.mustTotal(activity.Installation, time.Hour, 61)
 }
@@ -350,6 +361,7 @@ func TestFullBacklogLosesDetailButNoCounts(t *testing.T) {
 		f := newFixture(t, 2, "mail")
 		f.grant(1, "orders", 1)
 		f.collect()
+		// Another tenant fills the backlog with size cells.
 		other := f.backlog.of(2)
 		other.sealed = map[minute]Rollup{}
 		for m := range minute(size / len(filler)) {
@@ -383,6 +395,7 @@ func TestDeletedTenantGetsNoRows(t *testing.T) {
 	}
 }
 
+// In an outage, a server may let claims run unprotected. It later reconciles those runs with the store.
 func TestReconciledRunsAreNotTraffic(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
@@ -420,6 +433,7 @@ func TestPruningKeepsOnlyEachTiersRecentRows(t *testing.T) {
 	f.rows.write = nil
 	f.pruneRound()
 	for _, tier := range allTiers {
+		// The index is the tenant ID. Tenant 2's only claim is too old for every tier.
 		for id, want := range []int{tier.keep + 1, tier.keep + 1, 0} {
 			for _, prefix := range []string{tier.prefix, refusals.key(tier.prefix)} {
 				if got := f.countRows(claim.TenantID(id), prefix); got != want {
@@ -431,6 +445,7 @@ func TestPruningKeepsOnlyEachTiersRecentRows(t *testing.T) {
 	if got, want := f.countRows(activity.Installation, usagePrefix), 2*(monthTier.keep+1); got != want {
 		t.Errorf("%d usage rows, want %d", got, want)
 	}
+	// A claim every 2 days gives 16 in a range of 30 days, with both ends.
 	f.mustTotal(1, RangeMax, 16)
 }
 
@@ -452,6 +467,7 @@ func TestClockJumpKeepsHistory(t *testing.T) {
 		f.now = before
 		f.grant(1, "orders", 1)
 		f.pruneRound()
+		// There is one claim in each of 201 minutes, or of all 300, and one more after the jump.
 		f.mustTotal(1, 200*time.Minute, 202)
 		f.mustTotal(1, RangeMax, 301)
 	}

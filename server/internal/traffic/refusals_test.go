@@ -13,6 +13,9 @@ func (f *fixture) refuse(id claim.TenantID, consumer string, n int) {
 	f.Add(id, consumer, metrics.QuotaExceeded, n, claim.FromTime(f.now))
 }
 
+// Servers of two releases share a tenant's per-minute row of claim counts. The earlier one does not
+// know quota refusals, so they are also kept in a separate subtotal row. Overflow is the name
+// under which a row sums the consumers that it does not list.
 func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
@@ -34,6 +37,7 @@ func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The report has the 5 refusals and the failure. They must also survive this release's next write.
 	for added := range int64(2) {
 		names := f.mustTotal(1, time.Hour, 6+added)
 		if *names["orders"] != (Counts{claim.Undecided: 1, metrics.QuotaExceeded: 3 + added}) || *names[Overflow] != (Counts{metrics.QuotaExceeded: 2}) {
@@ -44,6 +48,7 @@ func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
 	}
 }
 
+// The backlog holds the most unflushed minutes, each on another day and so in rows of its own.
 func TestLongestBacklogFitsOneWrite(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)

@@ -15,6 +15,7 @@ import (
 func TestTotalsNeverMoveCountsBetweenNames(t *testing.T) {
 	t.Parallel()
 	var row []byte
+	// add gives each name n grants in the given minute, and returns the row's totals.
 	add := func(at minute, n int64, names ...string) Rollup {
 		t.Helper()
 		sums, err := decodeTotals(row)
@@ -39,6 +40,7 @@ func TestTotalsNeverMoveCountsBetweenNames(t *testing.T) {
 		}
 		return counts
 	}
+	// Fill the row with the undeclared names "0", "1" and so on, with one grant each.
 	for i := range totalsUndeclaredMax {
 		add(1, 1, fmt.Sprint(i))
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The SDKs store their own state, such as crash counts, as events under warifu/. Those
-// must never go into doubt, so they are exempt from HOLD and from the attempt limit.
+// The SDKs store their own state, such as crash counts, as events under warifu/. With Hold, or at
+// the attempt limit, an expired lease blocks an event until an operator resolves it. The SDKs' events
+// are exempt from both. HoldMax is unrelated: it limits how long one attempt may extend its lease.
 func TestOnlySDKBookkeepingEventsAreExemptFromHold(t *testing.T) {
 	t.Parallel()
 	hash := strings.Repeat("a0", 32)

@@ -38,10 +38,12 @@ func deliverAll(p *partition) (slots []*slot) {
 	return slots
 }
 
+// settleWithOutput finishes a record with an output that is ready to be produced.
 func settleWithOutput(p *partition, s *slot) {
 	p.settle(s, &output{state: due, bytes: 1, receipt: &receipt{slot: s}})
 }
 
+// commitPlan commits what the partition allows, and returns the offsets whose outputs it produced.
 func commitPlan(p *partition, overdue time.Time) (produced []int64) {
 	c, outputs := p.plan(overdue)
 	for _, o := range outputs {
@@ -52,6 +54,7 @@ func commitPlan(p *partition, overdue time.Time) (produced []int64) {
 	return produced
 }
 
+// sequence returns n large offsets, step apart.
 func sequence(n, step int64) (offsets []int64) {
 	for i := range n {
 		offsets = append(offsets, 1<<40+i*step)
@@ -64,7 +67,7 @@ func TestCommitAdvancesOnlyOverTheFinishedPrefix(t *testing.T) {
 	p := reassign(t, checkpoint{}, 100, 101, 102, 110)
 	slots := deliverAll(p)
 	var produced []int64
-	// Each step is the record that finishes, and the commit that follows.
+	// Each step is the index of the record that finishes, and the offset that is then committed.
 	for _, step := range [][2]int64{{0, 101}, {2, 101}, {1, 110}, {3, 111}} {
 		settleWithOutput(p, slots[step[0]])
 		if produced = append(produced, commitPlan(p, notOverdue)...); !p.committed.equal(checkpoint{next: step[1]}) {
@@ -83,6 +86,7 @@ func TestEachOutputIsCommittedOnceAcrossCrashes(t *testing.T) {
 		random, p := rand.New(rand.NewPCG(seed, 0)), reassign(t, checkpoint{}, offsets...)
 		var produced []int64
 		for p.committed.offset() <= slices.Max(offsets) {
+			// Crash, commit, finish a record, or deliver the next one.
 			switch n := random.IntN(30); {
 			case n == 0:
 				p = reassign(t, p.committed, offsets...)
@@ -100,6 +104,8 @@ func TestEachOutputIsCommittedOnceAcrossCrashes(t *testing.T) {
 	}
 }
 
+// One of 40,000 records in ten stays unfinished. The commit's metadata lists as many of them as
+// fit in Kafka's limit of 4096 bytes.
 func TestOnlyUnfinishedRecordsUseMemory(t *testing.T) {
 	t.Parallel()
 	for _, step := range []int64{1, 1000} {
@@ -135,7 +141,7 @@ func TestWaitingOutputHoldsItsKeyAndBoundsDeliveries(t *testing.T) {
 
 func TestCheckpointMetadataAppliesOnlyIfValidForItsOffset(t *testing.T) {
 	t.Parallel()
-	const valid = "warifu1:CgQG"
+	const valid = "warifu1:CgQG" // written with a commit at offset 5
 	c := parseCheckpoint(5, valid)
 	if !c.equal(checkpoint{[]int64{5, 7}, 10}) {
 		t.Errorf("parsed %v, want 5 and 7 unfinished before offset 10", c)
@@ -145,7 +151,7 @@ func TestCheckpointMetadataAppliesOnlyIfValidForItsOffset(t *testing.T) {
 			t.Errorf("%q at offset 4 = %v, want the metadata ignored", metadata, got)
 		}
 	}
-	p := reassign(t, c, 6, 8, 9) // compaction has removed the open records
+	p := reassign(t, c, 6, 8, 9) // compaction has removed the unfinished records 5 and 7
 	if commitPlan(p, notOverdue); p.committed.offset() != 10 {
 		t.Errorf("committed %v, want offset 10", p.committed)
 	}
