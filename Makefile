@@ -174,7 +174,7 @@ PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) .
 RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find -tags race ./...)))
 
 # These tests of the same packages are deterministic, and go-extended runs them with the same binary.
-REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|LostForNow|CallerLeaves|CheckerFindsFaults|RecordAcrossALapse
+REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|ManualResend|CheckerRejectsFalsified|CheckerAcceptsARecord
 # The PostgreSQL tests that go-race does not build.
 SQL_TESTS_WITHOUT_RACE = $(shell grep -lx '//go:build !race' storage/sqlstore/*_test.go | xargs sed -nE 's/^func (Test[A-Za-z0-9_]+).*/\1/p' | paste -sd'|' -)
 
@@ -235,12 +235,18 @@ proxy-bench: ## compare warifu proxy with a plain reverse proxy and measure its 
 
 # The tests mostly wait for leases and broker timeouts, so many run at once.
 .PHONY: broker-test broker-bench demo-nats brokers
-broker-test: brokers relay ts-build ## test every broker adapter against local brokers (ARGS='-run Outage/go-kafka')
+broker-test: brokers relay ts-build ## test every broker adapter against local brokers (ARGS='-run WarifuOutage/go-kafka')
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/amqp10 && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/sqslambda && $(GO) test -vet=off ./...
 	@cd cmd/warifu-relay && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 16 -timeout 30m $(ARGS)
+
+empty :=
+space := $(empty) $(empty)
+BROKER_SUBSET_TESTS := DuplicatesRunOnceAndBadMessagesAreDeadLettered KilledWorkersRepeatNoEffectUnderHold \
+  KilledWorkersRepeatNoEffectWithAnInbox WarifuOutageDoesNotUseUpTheDeliveryLimit JetStreamKeepsTheOrderAcrossADeploy \
+  EventsRunOnceWhileWorkersJoinAndLeave MessageThatCrashesAServiceWorkerIsDeadLettered ReplayRunsEachFixedDeadLetterOnce
 
 # NATS JetStream with both SDKs. It is the quickest broker to install and start.
 .PHONY: broker-subset
@@ -248,7 +254,7 @@ broker-subset: test-binary ts-build
 	@.ci/install postgres
 	@.ci/brokers nats
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 16 -timeout 15m \
-	  -run '^Test(DuplicatesAndBadMessages|KillUnderHold|KillWithInbox|WarifuOutage|OrderAcrossADeploy|Rebalance|MessageKillsAServiceWorker|Replay)$$/-jetstream$$' .
+	  -run '^Test($(subst $(space),|,$(BROKER_SUBSET_TESTS)))$$/-jetstream$$' .
 
 broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)

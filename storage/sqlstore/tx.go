@@ -38,7 +38,7 @@ func cockroachTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Contex
 
 // postgresTx runs fn between BEGIN and COMMIT. It cannot use cockroach-go's ExecuteTx, which
 // ignores the error of COMMIT and would report a failed PostgreSQL commit as a success (see
-// TestExecuteTxLosesCommits).
+// TestExecuteTxLosesCommitsOnPostgres).
 func postgresTx(ctx context.Context, conn *pgxpool.Conn, fn func(context.Context, pgx.Tx) error) error {
 	tx, err := conn.BeginTx(ctx, serializableTx)
 	if err != nil {

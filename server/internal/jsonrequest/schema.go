@@ -10,7 +10,7 @@ import (
 )
 
 // schema is the immutable tree of a protobuf request message's fields. A recursive message would
-// make the tree infinite; TestEveryRequest checks that the API has none.
+// make the tree infinite; TestEveryRequestRejectsMiscasedFieldsAndUnknownEnums checks that the API has none.
 type schema struct {
 	root     field
 	all      []*field

@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/pebble"
 )
 
-// backupBytesPerSecond throttles an online backup. In BenchmarkBackup (one writer, two busy cores),
-// claims kept 82-89% of their throughput with this limit and 49-53% without.
+// backupBytesPerSecond throttles an online backup. In BenchmarkClaimLatencyDuringBackup (one writer,
+// two busy cores), claims kept 82-89% of their throughput with this limit and 49-53% without.
 const backupBytesPerSecond = 64 << 20
 
 // openBackups sets up online backups of the embedded store if backup_dir is set.
