@@ -35,7 +35,7 @@ func checkCopyLocksOutRelease(t *testing.T, old *version) { //nolint:thelper // 
 	current.run("store", "copy", "--from", "pebble:first", "--to", database)
 	current.run("store", "copy", "--from", database, "--to", "pebble:last")
 	wantRefusal("format -", append(serve, "pebble:first")...)
-	wantRefusal("lease", "migrate", "up", "--store", database)
+	wantRefusal("the lease on the schema", "migrate", "up", "--store", database)
 	wantRefusal("version -", append(serve, database)...)
 	// A backup that verifies shows that the current version can read the last copy.
 	current.run("backup", "backup", "--data", "last")
