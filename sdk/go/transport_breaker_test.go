@@ -3,8 +3,10 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,28 +167,50 @@ func TestOnlyOutageErrorsOpenTheBreaker(t *testing.T) {
 	}
 }
 
+// Nine of the ten claims in each batch fail with an outage error. If such a batch counted as a failed
+// request, the breaker would open after about a second.
 func TestOneSuccessfulItemInABatchKeepsTheBreakerClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		const batches, batchSize, latency = 50, 10, 100 * time.Millisecond
 		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}), WithBatching(Batching{Senders: 1}))
+		f.setBeforeRPC(func(ctx context.Context, _ string) error { return backoff.Sleep(ctx, latency) })
 		f.failItem = func(id string) *warifuv1.ItemError {
 			if id == "0" {
 				return nil
 			}
 			return itemError(warifuv1.Reason_REASON_STORE_UNAVAILABLE, connect.CodeUnavailable, "")
 		}
-		for range 50 {
-			var all sync.WaitGroup
-			for i := range 10 {
-				all.Go(func() { _, _ = c.Claim(t.Context(), event(strconv.Itoa(i))) })
+		var all sync.WaitGroup
+		var failed atomic.Int64
+		startClaim := func(i int) {
+			all.Go(func() {
+				if _, err := c.Claim(t.Context(), event(strconv.Itoa(i))); err != nil {
+					failed.Add(1)
+				}
+			})
+		}
+		// A single claim occupies the only sender. Each group of ten then starts halfway through the
+		// previous request, in virtual time, so the whole group is queued before the sender is free.
+		startClaim(0)
+		time.Sleep(latency / 2)
+		for range batches {
+			for i := range batchSize {
+				startClaim(i)
 			}
-			all.Wait()
-			time.Sleep(50 * time.Millisecond)
+			time.Sleep(latency)
+		}
+		all.Wait()
+		if n := c.requests.conn.Breaker.Opened(); n != 0 {
+			t.Fatalf("the breaker opened %d times, want 0, because every batch had a successful item", n)
+		}
+		if got, want := failed.Load(), int64(batches*(batchSize-1)); got != want {
+			t.Errorf("%d claims failed, want %d: all but one of each batch", got, want)
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if c.requests.conn.Breaker.Away() && f.mu.batchSizes[len(f.mu.batchSizes)-1] == 10 {
-			t.Error("the breaker is open although the last batch had a successful item")
+		if want := append([]int{1}, slices.Repeat([]int{batchSize}, batches)...); !slices.Equal(f.mu.batchSizes, want) {
+			t.Errorf("batch sizes = %v, want 1 and then %d batches of %d", f.mu.batchSizes, batches, batchSize)
 		}
 	})
 }
