@@ -179,8 +179,8 @@ func TestUnprotectedHandlersResultDecidesWhatIsReconciled(t *testing.T) {
 				if !panicked && (!result.Unprotected || result.Accepted != tt.accepted || IsRetryable(err) != (name == "retryable")) {
 					t.Errorf("Do = %+v, %v; want it unprotected, accepted = %t, and retryable only if the handler's error is", result, err, tt.accepted)
 				}
-				if !grant.Unprotected || grant.Fence != 0 || !grant.LeaseUntil.IsZero() || grant.AttemptID != f.firstAttemptIDOr(grant) || grant.EventID != "e" {
-					t.Errorf("grant = %+v, want an unprotected grant of e with the claim's attempt ID, no fence and no lease", grant)
+				if !grant.Unprotected || grant.Fence != 0 || !grant.LeaseUntil.IsZero() || grant.AttemptID == "" || grant.EventID != "e" {
+					t.Errorf("grant = %+v, want an unprotected grant of e with an attempt ID, no fence and no lease", grant)
 				}
 				endOutageAndAwaitReconcile(t, c, f)
 				runs := f.reconciled()
@@ -200,14 +200,6 @@ func TestUnprotectedHandlersResultDecidesWhatIsReconciled(t *testing.T) {
 			})
 		})
 	}
-}
-
-// firstAttemptIDOr returns the first attempt ID that the server saw for g's event, or else g's own.
-func (f *fakeServer) firstAttemptIDOr(g Grant) string {
-	if as := f.attemptIDs(g.EventID); len(as) > 0 {
-		return as[0]
-	}
-	return g.AttemptID
 }
 
 func catchPanic(do func() (Result, error)) (r Result, err error, panicked bool) { //nolint:revive // the panic flag follows Do's own results

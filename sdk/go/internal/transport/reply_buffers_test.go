@@ -111,8 +111,6 @@ func TestClaimReplyThatDoesNotFitTheBuffersDecodesNormally(t *testing.T) {
 	whole := encoded(t, mixedReply())
 	failed := mixedReply()
 	failed.Results[1].Result = &warifuv1.BatchClaimResult_Error{Error: &warifuv1.ItemError{Code: "code", Message: "message"}}
-	foreign := mixedReply()
-	foreign.Results[0].GetClaim().EventId = "\xff"
 	for name, c := range map[string]struct {
 		data    []byte
 		buffers int // mixedReply has 6 responses
