@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// pollSession requests the session and returns its token, which the console rotates when it is due.
+// The first use of the new token confirms it, and the old one then expires after rotateGrace.
+
 // Once an API call has used the new token, a late request with the old one must not rotate again.
 func TestOldTokenCannotReplaceANewTokenThatIsInUse(t *testing.T) {
 	t.Parallel()

@@ -15,7 +15,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// endlessStore ignores filters, and has one record with one attempt in each page.
+// endlessStore ignores filters, and has one record with one attempt in each page. A step of a search is
+// one List call. overlapped counts the large steps, above stepRecordsMin, that ran during another one.
 type endlessStore struct {
 	storage.Store
 	perRecord         time.Duration
@@ -47,6 +48,9 @@ func searchWithoutMatches(ctx context.Context, t *testing.T, s *Service) *matche
 	return found
 }
 
+// A search without matches scans for about searchTime, or stops before its deadline, and then returns a
+// page token. In each row, the store takes perRecord for a record. The search must scan at least
+// scannedMin records within tookMax.
 func TestSearchFitsItsStepsToTheStoreAndTheDeadline(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

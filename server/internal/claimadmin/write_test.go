@@ -8,8 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/storagetest"
 )
 
-// An operator retries a claim whose lease has expired under HOLD. A concurrent write that only
-// stores that in-doubt state is no conflict, but a concurrent forget is.
+// A lease has expired under the Hold policy, so the claim is in doubt, and an operator releases it for a
+// retry. A concurrent write that only stores the in-doubt state is no conflict. One that forgets the
+// event is, and the operator's action (the verb) is then not applied.
 func TestResolutionConflictsOnlyWithAVisibleChange(t *testing.T) {
 	t.Parallel()
 	for concurrent, want := range map[claim.SwapKind]claim.State{claim.PutInDoubt: claim.Released, claim.Forget: claim.Forgotten} {

@@ -6,6 +6,9 @@ import (
 	"testing"
 )
 
+// A claim file is a CSV export that an operator edits in a spreadsheet and uploads in parts. readAs reads
+// it with a declared encoding and a part size. Line 20 of the file is row 18, after the header.
+
 // savedAs encodes text as a spreadsheet does, with a question mark for each character that the encoding lacks.
 func savedAs(label, text string) string {
 	c, _ := ParseCharset(label)

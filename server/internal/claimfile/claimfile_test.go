@@ -64,7 +64,7 @@ func toCSV(rows [][]string, separator rune) string {
 	return b.String()
 }
 
-// readAll reads a file as a client sends it.
+// readAll reads a file as a client sends it: in parts of at most partBytes.
 func readAll(t *testing.T, file string, partBytes int) []Row {
 	t.Helper()
 	return readAs(t, "", file, partBytes)
@@ -181,6 +181,7 @@ func TestFilesSavedByGnumericReadBackTheSameRows(t *testing.T) {
 	}
 }
 
+// The key column encodes the row's consumer, event ID and fence, so that a changed cell is detected.
 func TestCorruptRowIsReportedWithItsLine(t *testing.T) {
 	t.Parallel()
 	const action, id, consumer, fence, key = 0, 1, 2, 11, 12

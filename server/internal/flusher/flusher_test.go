@@ -10,6 +10,7 @@ import (
 	"time"
 )
 
+// Run flushes every second until its context ends after 4.5 s. The final drain hangs until drainTimeout.
 func TestRunRetriesAndBoundsTheDrain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

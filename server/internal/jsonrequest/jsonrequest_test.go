@@ -26,7 +26,7 @@ func newRequest(t *testing.T, method string) proto.Message {
 	return found.New().Interface()
 }
 
-// The error must name field, and its text must contain hint. "*" stands for an unknown parent field.
+// The error must name field, and its text must contain hint. "*" replaces the name of an unknown parent field.
 func TestInvalidOrMisspelledFieldIsRejectedWithAHint(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ method, body, field, hint string }{

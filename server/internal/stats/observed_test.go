@@ -7,8 +7,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A client in observe mode claims again after IN_PROGRESS, or after a MISMATCH when it has an
-// alternative digest. Only its final decision is counted.
+// In observe mode, a client runs every handler, and the server only reports what it would decide. Such a
+// client claims again after IN_PROGRESS, or after a MISMATCH when it has an alternative digest. Only
+// its final decision is counted.
 func TestAnObservedRunCountsOnce(t *testing.T) {
 	t.Parallel()
 	const omitted = claim.Undecided

@@ -10,7 +10,7 @@ import (
 	"github.com/warifu/warifu/internal/streamsocket"
 )
 
-// One slot is left. The first socket gets a ping, and the second is sent away.
+// The server has room for one more stream. The first socket gets a Ping frame, and the second GoAway.
 func TestFullServerDeclinesAWebSocket(t *testing.T) {
 	t.Parallel()
 	s := New(Config{CallTimeout: idleTimeout, StartLifetime: func(bool) func() bool { return func() bool { return false } }})

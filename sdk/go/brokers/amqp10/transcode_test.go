@@ -29,7 +29,9 @@ func unhex(t *testing.T, text string) []byte {
 }
 
 // rewrittenBodies maps AMQP encodings that the library cannot decode to the body that a handler
-// sees once the adapter has rewritten them. "" means that the body stays unreadable.
+// sees once the adapter has rewritten them. "" means that the body stays unreadable. The first byte is
+// the type: 73 char, a1 string, 74, 84 and 94 decimals, c0 list, c1 and d1 map, e0 and f0 array, and
+// 00 a described value.
 var rewrittenBodies = map[string]string{
 	"73 00000041":                                      "A",
 	"73 0001f600":                                      "😀",
@@ -75,6 +77,7 @@ func TestRewrittenBodiesDecodeOrKeepTheirOriginalBytes(t *testing.T) {
 }
 
 // A message that the adapter can read must also have a copy, or it could not be dead-lettered.
+// The test changes one random byte of a well-formed message, or of one with the encodings above.
 func TestEveryMessageIsDecodableAndHasACopy(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var seeds [][]byte
@@ -118,6 +121,7 @@ func TestMultiFrameTransferIsReassembledPerLink(t *testing.T) {
 		b := unhex(t, body)
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(8+len(b))), []byte{2, 0, 0, channel}, b)
 	}
+	// These are performatives: a transfer with more frames to come, a last one, an aborted one, and an attach.
 	const (
 		more, last = "005314 c0 07 06 43 40404040 41", "005314 c0 02 01 43"
 		aborted    = "005314 c0 0b 0a 43 40404040 41 404040 41"
@@ -128,6 +132,7 @@ func TestMultiFrameTransferIsReassembledPerLink(t *testing.T) {
 		channel                     byte
 		performative, payload, want string
 	}{
+		// Each frame's payload must be emitted as want. The char "73 00000041" becomes the string "a1 01 41".
 		{0, more, "ffff", ""}, {0, aborted, "ff", ""},
 		{1, more, "ffff", ""}, {1, attach, "", ""},
 		{0, more, valueHex + "7300", ""}, {1, more, valueHex, ""}, {0, "", "", ""}, {0, more, "00", ""},

@@ -16,6 +16,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// A target is {broker adapter, queue type, TypeScript worker}. A scenario's workers are separate
+// processes, and its ledger lists what they did.
+
 // JetStream and SQS FIFO use the ID to drop the second publish.
 func TestPublisherSetsTheDeduplicationID(t *testing.T) {
 	forEachTarget(t, goTargets, func(t *testing.T, g target) {
@@ -78,6 +81,7 @@ func TestKafkaPublisherReportsPoisonOnlyAboveTheClientLimit(t *testing.T) {
 	}
 }
 
+// wantUnavailable checks that publishing reports an outage.
 func (q *queue) wantUnavailable(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
@@ -98,6 +102,7 @@ func TestJetStreamConsumerWithBackOffIsAConfigError(t *testing.T) {
 	})
 }
 
+// A consumer that never returns reads an entry, and the stream is then trimmed.
 func TestRedisDeadLettersPendingEntriesThatWereTrimmed(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, target{adapter: "redis"}, queueOptions{})

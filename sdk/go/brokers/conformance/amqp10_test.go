@@ -47,7 +47,7 @@ func (q *queue) next(t *testing.T, sub consumer.Subscription) (d consumer.Delive
 }
 
 // forwardThroughAllQueues parks a message twice, dead-letters it, and puts it back as a replay
-// does. It returns each delivery.
+// does. It returns each delivery. To park a message is to copy it to a queue for later retries.
 func (q *queue) forwardThroughAllQueues(t *testing.T, m *goamqp.Message) (messages []consumer.Message) {
 	t.Helper()
 	q.sendAMQP(t, m)
@@ -155,6 +155,7 @@ func TestAMQP10MapIsADuplicateInAMixedFleet(t *testing.T) {
 			cfg.Broker = broker
 			c, stop := q.consume(t, cfg, func(*consumer.Message) error { runs.Add(1); return nil })
 			poll.Eventually(t, "the outcomes", func() bool {
+				// The first worker gets 1 message, and the others 2.
 				return int(runs.Load())+int(c.Stats().Duplicates+c.Stats().DeadLettered) == min(round+1, 2)
 			})
 			if stop(); runs.Load() != 1 || c.Stats().DeadLettered > 0 {
@@ -164,6 +165,7 @@ func TestAMQP10MapIsADuplicateInAMixedFleet(t *testing.T) {
 	}
 }
 
+// The ID source may also be a function that ignores JSONField's error. The third message is a duplicate.
 func TestAMQP10MapBodyWorksWithJSONFieldIDs(t *testing.T) {
 	t.Parallel()
 	lenient := func(m *consumer.Message) (string, error) {

@@ -24,6 +24,7 @@ type splicer struct {
 	values sync.Map
 }
 
+// value returns a placeholder binary, which Write replaces with the given hex encoding.
 func (s *splicer) value(t *testing.T, encoding string) []byte {
 	t.Helper()
 	encoded := must(hex.DecodeString(strings.ReplaceAll(encoding, " ", "")))(t)
@@ -43,10 +44,11 @@ func (s *splicer) Write(frame []byte) (int, error) {
 // dead-lettered with its original bytes.
 func TestAMQP10TypesUnknownToTheLibraryReachTheHandler(t *testing.T) {
 	const (
-		char      = "73 000020ac"
-		decimal64 = "84 31800000000004e2"
-		binaryKey = "c1 05 02 a001ff 41"
+		char      = "73 000020ac"         // the character €
+		decimal64 = "84 31800000000004e2" // 12.50
+		binaryKey = "c1 05 02 a001ff 41"  // a map from the binary 0xff to true
 	)
+	// Wrap that map in 70 nested lists.
 	tooDeep := binaryKey
 	for range 70 {
 		tooDeep = fmt.Sprintf("c0 %02x 01 %s", len(strings.ReplaceAll(tooDeep, " ", ""))/2+1, tooDeep)
@@ -69,6 +71,7 @@ func TestAMQP10TypesUnknownToTheLibraryReachTheHandler(t *testing.T) {
 			m.Properties = &goamqp.MessageProperties{MessageID: q.name + id}
 			check(t, sender.Send(timeoutContext(t), m, nil))
 		}
+		// got has each message's body, with the long text abbreviated, followed by its "total" header.
 		var mu sync.Mutex
 		got := map[string]string{}
 		c, stop := q.consume(t, consumer.Config{ID: consumer.MessageID()}, func(m *consumer.Message) error {

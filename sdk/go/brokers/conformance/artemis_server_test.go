@@ -77,6 +77,8 @@ func (a *artemis) count(queue string) (n int) {
 	return n
 }
 
+// createArtemis creates q's source, parking (retry later) and dead-letter queues, and sets its
+// publisher and its counters.
 func createArtemis(t testing.TB, q *queue) {
 	t.Helper()
 	a := connectArtemis(t)

@@ -13,6 +13,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// A scenario's workers are separate processes, and its ledger lists what they did. sendRounds
+// publishes events with duplicates, and sendBad a message that must be dead-lettered for the given
+// reason. verifyExactlyOnce checks that each event had one effect, and that only those were dead-lettered.
+
 func TestArtemisRunsEventsOnceAndDeadLettersBadMessages(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, artemisTargets[0], queueOptions{})
@@ -29,6 +33,9 @@ func TestArtemisRunsEventsOnceAndDeadLettersBadMessages(t *testing.T) {
 	}
 }
 
+// Workers are killed before and after an effect, and before an acknowledgement. An interrupted event
+// is in doubt, and its message is parked in a retry queue until the test resolves it as an operator.
+// crashAtEveryPoint ends with verifyExactlyOnce.
 func TestArtemisWorkerCrashesRepeatNoEffect(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, artemisTargets[0], queueOptions{})
@@ -116,6 +123,7 @@ func TestArtemisPublishFailsIfNoQueueWouldGetTheEvent(t *testing.T) {
 // Without the manage permission, the publisher cannot learn whether a topic has subscribers.
 func TestArtemisPublisherWithoutManageRightsRefusesTopics(t *testing.T) {
 	t.Parallel()
+	// Only the user "creator" may create a missing queue.
 	for user, missing := range map[string]error{"sender": outbox.ErrForbidden, "creator": nil} {
 		q, a := newQueue(t, artemisTargets[0], queueOptions{}), connectArtemis(t)
 		a.createQueue(q.Name+".topic", q.Name+".subscription", "MULTICAST")

@@ -43,7 +43,7 @@ func withDeduplication(b *testing.B) consumer.Handler {
 	})
 }
 
-// benchTargets has one queue type per adapter.
+// benchTargets has one queue type per adapter. A target is {adapter, queue type, TypeScript worker}.
 var benchTargets = []target{{"rabbitmq", "quorum", false}, {"amqp10", "quorum", false}, {adapter: "kafka"}, {adapter: "jetstream"}, {adapter: "sqs"}, {adapter: "redis"}}
 
 func benchBacklog(g target) int {

@@ -25,14 +25,19 @@ func TestTypeScriptWorkerRunsOnTheOldestAndNewestClients(t *testing.T) {
 	for _, c := range []struct {
 		target
 		versions string
-	}{{target{"kafka", "", true}, "oldest"}, {target{"kafka", "", true}, "newest"}, {target{"rabbitmq", "quorum", true}, "oldest"}} {
+	}{
+		{target{adapter: "kafka", typescript: true}, "oldest"},
+		{target{adapter: "kafka", typescript: true}, "newest"},
+		{target{adapter: "rabbitmq", variant: "quorum", typescript: true}, "oldest"},
+	} {
 		t.Run(c.adapter+"-"+c.versions, func(t *testing.T) {
 			t.Parallel()
 			s := newScenario(t, c.target, queueOptions{})
 			s.clients = c.versions
-			purgeAndRecreateQueues(s)
+			purgeAndRecreateQueues(s) // checks that each event has one effect
 			clear(s.bad)
 			s.stopWorker(s.lastWorker())
+			// Publish two events to the dead-letter queue, and replay them.
 			s.topic = s.dead.Name
 			s.sendDistinct(2, 0)
 			s.wantReplay(consumer.ReplayOptions{}, "replayed=2,")

@@ -11,6 +11,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A target is {broker adapter, queue type, TypeScript worker}. A scenario's workers are separate
+// processes, and its ledger lists their deliveries and effects. sendRounds publishes events with
+// duplicates. verifyExactlyOnce checks that each event had one effect, and that only the messages
+// from sendBad were dead-lettered.
+
 // The test is not parallel, because it kills the shared brokers.
 func TestBrokerRestartLosesNothingAndPublishersReportTheOutage(t *testing.T) {
 	for _, broker := range []string{"rabbitmq", "kafka", "jetstream", "sqs", "redis"} {
@@ -94,6 +99,8 @@ func TestDuplicatesRunOnceAndBadMessagesAreDeadLettered(t *testing.T) {
 	})
 }
 
+// Under the HOLD policy, an event whose worker died is in doubt and is not granted again. Its message
+// is parked in a retry queue until the test resolves the event, as an operator would.
 func TestKilledWorkersRepeatNoEffectUnderHold(t *testing.T) {
 	forEachTarget(t, targets, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
@@ -105,6 +112,7 @@ func TestKilledWorkersRepeatNoEffectUnderHold(t *testing.T) {
 	})
 }
 
+// An inbox records the event in the worker's own database, in the same transaction as the effect.
 func TestKilledWorkersRepeatNoEffectWithAnInbox(t *testing.T) {
 	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
@@ -113,6 +121,7 @@ func TestKilledWorkersRepeatNoEffectWithAnInbox(t *testing.T) {
 	})
 }
 
+// crashAtEveryPoint lets one worker kill itself at each crash point, and a last one finish the events.
 func (s *scenario) crashAtEveryPoint() {
 	for _, point := range []string{"before-effect", "after-effect", "before-ack"} {
 		s.sendRounds(1)

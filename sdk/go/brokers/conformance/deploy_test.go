@@ -17,6 +17,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// A target is {broker adapter, queue type, TypeScript worker}. A scenario's workers are separate
+// processes, numbered from "0", and its ledger lists their deliveries, grants and effects. The consumer
+// "regrant" grants an event again once its lease expires. With SingleActive, the workers elect one
+// of themselves to consume, and the others stand by.
+
 var quorumTargets = targetsWhere(func(g target) bool { return g.variant == "quorum" })
 
 // newDeployScenario has workers with a retry period, whose adapters know the delivery limit.
@@ -42,6 +47,7 @@ func (s *scenario) sendOrdered(key string, n int, first event) {
 
 func (s *scenario) openGate() { check(s.t, os.Remove(s.tuning.Gate)) }
 
+// awaitMore waits for n further ledger lines of this kind, but for no more than there are events.
 func (s *scenario) awaitMore(kind string, n int) {
 	s.t.Helper()
 	want := min(len(s.ledger(kind, ""))+n, len(s.events))
@@ -123,6 +129,7 @@ func testRandomRestarts(t *testing.T, g target, single bool) {
 			s.sendOrdered("0", eventsPerStep/2, event{SleepMs: 40}) // the backlog may have ended meanwhile
 		}
 		time.Sleep(time.Duration(random.IntN(80)) * time.Millisecond)
+		// Two of the steps, chosen at random, kill the worker. The others stop it cleanly.
 		if rank < 2 {
 			active.Kill()
 			killed = append(killed, strconv.Itoa(step))
@@ -211,6 +218,8 @@ func TestRestartAfterALostConnectionInAWarifuOutageRepeatsNoEffect(t *testing.T)
 	forEachTarget(t, quorumTargets, func(t *testing.T, g target) { testRestartDuringOutage(t, g, true) })
 }
 
+// Handlers have their effects while Warifu is down, so the worker cannot store their completions.
+// It is then replaced, and its successor must not run those events again.
 func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
 	t.Helper()
 	s := newDeployScenario(t, g, queueOptions{})
@@ -246,6 +255,8 @@ func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
 	s.verifyOrderPerKey()
 }
 
+// The handler fails after its effect. Each new worker gets another grant, but must release it
+// without a run, because the retry is not due yet.
 func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
 	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
 		s := newDeployScenario(t, g, queueOptions{})
@@ -290,6 +301,7 @@ func TestBlockedKeyStopsOnlyItsKafkaPartition(t *testing.T) {
 		s.sendOrdered("busy", 1, event{Gated: true})
 		s.sendFollowers("busy", followers)
 		s.startWorker("")
+		// The worker holds up to 4096 waiting records of a partition, besides those that it handles.
 		s.awaitFromLastWorker("delivered", 4096+concurrency)
 		for i := range 2 * orderKeyCount {
 			s.sendOrdered(strconv.Itoa(i), 1, event{})
@@ -303,7 +315,7 @@ func TestBlockedKeyStopsOnlyItsKafkaPartition(t *testing.T) {
 
 // The worker logs a `warifu claims resolve` command for an event that blocks its key. The test runs it.
 func TestLoggedResolveCommandUnblocksTheKey(t *testing.T) {
-	// A FIFO group of SQS has no followers beyond one response.
+	// SQS is left out: a FIFO group delivers no further messages until those of one response are deleted.
 	forEachTarget(t, slices.DeleteFunc(slices.Clone(loopTargets()), func(g target) bool { return g.adapter == "sqs" }), func(t *testing.T, g target) {
 		const followers = 300
 		s := newDeployScenario(t, g, queueOptions{ackTimeout: 30 * time.Second})

@@ -193,6 +193,7 @@ func (r *guideRunner) typeScriptWorker(port string) *exec.Cmd {
 }
 
 // tryWorker gives the worker a server of its own, because all pages use the same event IDs.
+// It sends o-1 twice and o-2 once. The worker must handle each once, report health, and exit cleanly.
 func (r *guideRunner) tryWorker(prepare func(healthPort string) *exec.Cmd) {
 	t, port := r.t, freePort()
 	t.Helper()

@@ -14,6 +14,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// A scenario's workers are separate processes, and its ledger lists their grants, failures and effects.
+// sendRounds publishes healthy events, one per key. A Poison event always fails. verifyExactlyOnce
+// checks that each healthy event had one effect, and that only the faulty ones were dead-lettered.
+
 // sendFaulty publishes n events that must become dead letters, each with its own key. It returns their IDs.
 func (s *scenario) sendFaulty(n int, reason consumer.Reason, e event) (ids []string) {
 	var messages []outbox.Message
@@ -36,6 +40,7 @@ func TestPoisonIsDeadLetteredButAHandlerOutageIsNot(t *testing.T) {
 	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{deliveryLimit: 5, ackTimeout: 10 * time.Second})
 		s.tuning.Outage, s.tuning.MaxAttempts = filepath.Join(s.dir, "outage"), 5
+		// outage makes every handler fail with that kind of error, until it has failed more than failures times.
 		outage := func(kind string, failures int, begin func()) {
 			failures += len(s.ledger("failed", ""))
 			check(t, os.WriteFile(s.tuning.Outage, []byte(kind), 0o600))
@@ -80,6 +85,7 @@ func TestRestartLoopWithAWrongIDSourceLosesNoMessage(t *testing.T) {
 		for range deliveryLimit + 1 {
 			s.wantConfigError()
 		}
+		// A count is the message's delivery number, followed by the limit.
 		if counts := s.ledger("count", ""); !slices.Contains(counts, "4/5") && !slices.Contains(counts, "5/5") {
 			t.Fatalf("the adapter never reported a count near the limit: %v", counts)
 		}
@@ -149,7 +155,8 @@ func TestMessageThatCrashesAServiceWorkerIsDeadLettered(t *testing.T) {
 		s := newScenario(t, g, queueOptions{})
 		s.tuning.Consumer = "regrant"
 		s.superviseCrashes()
-		// REGRANT repeats the effects that the first crash interrupted. Later crashes run alone.
+		// The consumer grants an expired lease again, which repeats the effects that the first crash
+		// interrupted. After that, the worker runs the suspect message alone.
 		if repeats := len(s.ledger("effect", "")) - len(s.events); repeats >= concurrency {
 			t.Errorf("%d effects were repeated, want fewer than the worker's concurrency", repeats)
 		}
@@ -167,6 +174,8 @@ func TestMessageThatCrashesAnInboxWorkerIsDeadLettered(t *testing.T) {
 	})
 }
 
+// superviseCrashes sends a message that kills its worker, among healthy ones. It restarts the worker
+// until all are acknowledged. The message must be parked in the retry queue on its way.
 func (s *scenario) superviseCrashes() {
 	const crashesMax = 8
 	s.sendRounds(1)

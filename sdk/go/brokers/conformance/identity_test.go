@@ -37,8 +37,10 @@ func position(m *consumer.Message) string {
 	return ""
 }
 
-// The event ID comes from the message's position at the broker. A parked copy has a new position,
-// so it must carry the original ID. A producer's forged identity headers must be ignored.
+// The event ID comes from the message's position at the broker. Each handler fails after its effect,
+// so its message is parked: copied to a retry queue until an operator resolves the event. The copy has
+// a new position, so it must carry the original ID in a header, or it would be granted as a new event.
+// A producer's forged identity headers must be ignored.
 func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 	const forged = "id=forged&time=&due=1"
 	forEachTarget(t, targets, func(t *testing.T, g target) {
@@ -56,6 +58,7 @@ func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 			m.Headers = headers
 			s.publish(t, m)
 		}
+		// The two messages are m0 and m1, and the workers are "0" and "1".
 		parkTwice := func(worker string) {
 			s.await("two parking rounds", func() bool {
 				parked := strings.Join(s.ledger("parked", worker), " ")
@@ -70,6 +73,7 @@ func TestCopiesKeepBrokerAssignedIDs(t *testing.T) {
 		s.startWorker("")
 		parkTwice("1")
 
+		// Resolve both events as an operator. Each must have had only its first grant.
 		s.operator.Warifu = s.warifu
 		s.await("the resolved messages", func() bool {
 			granted := s.ledger("granted", "")

@@ -22,6 +22,7 @@ func TestKafkaLeaderFailoverLosesAndRepeatsNothing(t *testing.T) {
 	nodes, address := startKafkaCluster(t)
 	useKafka(t, address)
 	options := queueOptions{ackTimeout: 5 * time.Second}
+	// Each scenario has two worker processes, for one kind of Kafka adapter.
 	var scenes []*scenario
 	for _, g := range allKafka {
 		s := newScenario(t, g, options)
@@ -30,6 +31,7 @@ func TestKafkaLeaderFailoverLosesAndRepeatsNothing(t *testing.T) {
 		s.startWorker("")
 		scenes = append(scenes, s)
 	}
+	// The pipeline's two consumers copy each message to an output topic, in transactions.
 	p := newPipeline(t, newQueue(t, target{adapter: "kafka", variant: "transactional"}, options))
 	for i := range 2 {
 		runInBackground(t, kafkaConsumer(t, p.queue, kafka.Config{TransactionalID: fmt.Sprint(p.name, "-", i)}, p.handle).Run)
@@ -61,6 +63,7 @@ func TestKafkaLeaderFailoverLosesAndRepeatsNothing(t *testing.T) {
 		check(t, node.start())
 		awaitInSync(t, address, len(nodes))
 	}
+	// Each event must have had one effect, and each output must appear once, in its key's order.
 	for _, s := range scenes {
 		s.verifyExactlyOnce()
 	}

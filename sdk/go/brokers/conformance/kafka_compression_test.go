@@ -16,7 +16,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// Each batch spans several blocks of its codec.
+// Each batch spans several blocks of its codec. A Go worker and two TypeScript workers, with the
+// default ("") and the newest client, must each run every event exactly once.
 func TestKafkaReadsEveryCodecOfTheJavaProducer(t *testing.T) {
 	t.Parallel()
 	var scenes []*scenario
@@ -72,6 +73,7 @@ func TestKafkaDeadLettersOnABrokerThatRejectsCompression(t *testing.T) {
 }
 
 func rejectCompressed(req *kmsg.ProduceRequest) (_ kmsg.Response, rejected bool) {
+	// The low 3 bits of a record batch's attributes, in its byte 22, name the codec.
 	const codecByte, codecBits = 22, 7
 	resp := kmsg.NewPtrProduceResponse()
 	resp.Version = req.Version

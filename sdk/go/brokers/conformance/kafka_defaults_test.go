@@ -14,7 +14,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// defaultWorker is a worker without Skip, and without the client options that speed up the other tests.
+// defaultWorker is a worker without a Skip filter for tombstones (records without a value), and
+// without the client options that speed up the other tests.
 type defaultWorker struct {
 	*queue
 	t       *testing.T

@@ -11,6 +11,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A scenario is a topic of 3 partitions with worker processes, in Go or TypeScript. sendRounds
+// publishes events with duplicates, and verifyExactlyOnce checks that each had one effect.
+
 // awaitBalance waits until each member owns a partition and each partition has an owner.
 func (s *scenario) awaitBalance(members, partitions int) {
 	s.t.Helper()
@@ -79,6 +82,7 @@ func TestKafkaTypeScriptJoinsARoundRobinGroup(t *testing.T) {
 func TestKafkaReplayPositionSurvivesTheLossOfItsGroup(t *testing.T) {
 	forEachTarget(t, bothKafka, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{ackTimeout: 10 * time.Second})
+		// Fill the dead-letter topic and consume it, as an earlier replay would have.
 		s.topic = s.dead.Name
 		s.sendRounds(1)
 		fetch(t, s.dead, len(s.messages))

@@ -20,6 +20,11 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A scenario's workers are separate processes, and verifyExactlyOnceUnordered checks that each event
+// had one effect. A pipeline's handler returns an output: a record that the adapter produces to another
+// topic before it commits the source record. wantOutput takes sequences that must each be in order.
+// deleteQueue returns a function that creates the topic again.
+
 // segmentSizes returns the size of each log segment of the topics.
 func segmentSizes(t *testing.T, dir string, topics ...string) map[string]int64 {
 	t.Helper()
@@ -43,6 +48,7 @@ func TestKafkaRecordsAtReusedOffsetsRunAfterALogTruncation(t *testing.T) {
 	var scenes, replays []*scenario
 	var topics []string
 	for _, g := range bothKafka {
+		// Roles 0-2 are those three workers, in that order, so scenes[i] has role i%3. Role 3 is the replay.
 		for role := range 4 {
 			s := newScenario(t, g, queueOptions{server: func() (*server, error) { return node, nil }, ackTimeout: 10 * time.Second})
 			if role == 3 {
@@ -55,6 +61,7 @@ func TestKafkaRecordsAtReusedOffsetsRunAfterALogTruncation(t *testing.T) {
 			topics = append(topics, s.topic)
 		}
 	}
+	// The first 9 records of each topic survive. The next 15 are consumed, and then lost.
 	kept := segmentSizes(t, dir, topics...)
 	for i, s := range scenes {
 		s.sendDistinct(15, 0)
@@ -73,6 +80,7 @@ func TestKafkaRecordsAtReusedOffsetsRunAfterALogTruncation(t *testing.T) {
 		}
 	}
 	signalFrozen(syscall.SIGSTOP)
+	// Lose the records by truncating the log segments while the broker is down.
 	node.kill()
 	var errs []error
 	for file, size := range kept {
@@ -80,6 +88,7 @@ func TestKafkaRecordsAtReusedOffsetsRunAfterALogTruncation(t *testing.T) {
 	}
 	check(t, errors.Join(append(errs, node.start())...))
 	awaitTopics(t, node.url, topics...)
+	// The 30 new records reuse the 15 lost offsets, and all must run.
 	for _, s := range append(replays, scenes...) {
 		s.publisher = kafka.NewPublisher(kafkaClient(t, s.URL))
 		s.sendDistinct(30, 0)
@@ -111,6 +120,7 @@ func TestKafkaOffsetFromAnotherLogRestartsThePartition(t *testing.T) {
 		admin := kafkaAdmin(t, s.URL)
 		cluster := must(admin.BrokerMetadata(t.Context()))(t).Cluster
 		var offsets kadm.Offsets
+		// Two commits lie beyond the end of their partition. The third names another topic ID.
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 0, At: 500, LeaderEpoch: 0})
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 1, At: 500, LeaderEpoch: -1})
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 2, At: 2, LeaderEpoch: 0, Metadata: "warifu-log:" + cluster + "/" + strings.Repeat("1", 32)})
@@ -122,8 +132,7 @@ func TestKafkaOffsetFromAnotherLogRestartsThePartition(t *testing.T) {
 	})
 }
 
-// A handler's output is the record that it produces to another topic. The source record never
-// comes back, so a dropped output would be lost.
+// The source record never comes back, so a dropped output would be lost.
 func TestKafkaOutputIsProducedAfterItsSourceTopicIsDeleted(t *testing.T) {
 	forEachTarget(t, goKafka, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
@@ -168,6 +177,7 @@ func TestKafkaOutputOfALateHandlerIsProducedAfterTopicDeletion(t *testing.T) {
 			}
 			return p.handle(ctx, m, g)
 		}).Run)
+		// The output of "large" exceeds its topic's size limit.
 		p.publish(t, messagesWithKey("", "slow", "large", "last")...)
 		poll.Eventually(t, "the slow handlers", func() bool { return running.Load() == 3 })
 		s.deleteQueue(s.name)()
@@ -198,11 +208,14 @@ func TestKafkaClosedSessionProducesOutputOnlyOfPurgedRecords(t *testing.T) {
 				deliveries, results = append(deliveries, d), append(results, &warifu.Stored{ContentType: done.ContentType, Body: done.Body, Metadata: done.Metadata})
 			}))
 		}
+		// No output can be produced yet. One record is acknowledged before the session closes, one after
+		// it, and two as records of a revoked partition.
 		s.deleteQueue(p.out)
 		check(t, errors.Join(deliveries[0].Receipt.Ack(ctx, results[0]), session.Close(ctx), deliveries[1].Receipt.Ack(ctx, results[1])))
 		for i := 2; i < 4; i++ {
 			deliveries[i].Receipt.(consumer.RevokedReceipt).AckRevoked(ctx, results[i])
 		}
+		// Purge the first three records, so that only "kept" will reach a next owner.
 		var offsets kadm.Offsets
 		offsets.AddOffset(p.name, 0, 3, -1)
 		check(t, must(kafkaAdmin(t, p.URL).DeleteRecords(ctx, offsets))(t).Error())
@@ -213,6 +226,7 @@ func TestKafkaClosedSessionProducesOutputOnlyOfPurgedRecords(t *testing.T) {
 	})
 }
 
+// In the recreated topic, "a" has its old offset but is a new record, and so a duplicate of the event.
 func TestKafkaResendAtTheSameOffsetHasNoOutput(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, goKafka[1], queueOptions{})

@@ -24,7 +24,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// pipeline copies each body from one partition to the key of a record in an output topic.
+// pipeline copies each body from one partition to the key of a record in an output topic. Its handler
+// returns that record as its result. Warifu stores the result, and the adapter then produces it.
 type pipeline struct {
 	*queue
 	t    *testing.T
@@ -40,6 +41,8 @@ func newPipeline(t *testing.T, q *queue) *pipeline {
 	return p
 }
 
+// handle returns a message's output. Four bodies give a bad one: "large" exceeds the output topic's
+// limit, "unstorable" is too large for Warifu to store, and "forbidden" and "missing" name other topics.
 func (p *pipeline) handle(_ context.Context, m *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
 	p.runs.Add(1)
 	r := &kgo.Record{Topic: p.out, Key: m.Body, Value: make([]byte, 100)}
@@ -106,7 +109,8 @@ type afterProduce func()
 
 func (f afterProduce) OnProduceRecordUnbuffered(*kgo.Record, error) { f() }
 
-// Warifu completes the events, and then Kafka aborts the transaction with their output.
+// Warifu completes the events, and then Kafka aborts the transaction with their output. On redelivery,
+// the adapter must produce the stored output without another run. The 5 messages are 4 events.
 func TestKafkaAbortedTransactionKeepsOutput(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]func(*pipeline) error{
@@ -182,6 +186,7 @@ func TestKafkaRejectedOutputDelaysOnlyItsKey(t *testing.T) {
 		p.wantOutput(healthy)
 		p.wantDeadLetter("large", kafka.ReasonOutputRejected)
 
+		// Remove each cause. The waiting outputs follow, and one replay produces that of "large".
 		must(kafkaAdmin(t, p.URL).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("50000")}}, p.out))(t)
 		allow()
 		createTopics(t, p.URL, 1, nil, p.name+"-missing")
@@ -194,13 +199,15 @@ func TestKafkaRejectedOutputDelaysOnlyItsKey(t *testing.T) {
 		}
 		poll.Eventually(t, "a lag of 0", func() bool { return p.backlog() == 0 })
 		p.wantOutput(healthy, []string{"follower"}, []string{"large"})
+		// The other 4 events are forbidden, follower, missing and large.
 		if runs := int(p.runs.Load()); runs != len(healthy)+4 {
 			t.Errorf("%d handler runs, want %d: one per event", runs, len(healthy)+4)
 		}
 	})
 }
 
-// Otherwise the original and its parked copy would both produce the event's output.
+// To park a message is to copy it to a retry topic. The copy and the original's commit share a
+// transaction, even behind an unfinished record. Otherwise both would produce the event's output.
 func TestKafkaTransactionalCopyReplacesItsOriginal(t *testing.T) {
 	t.Parallel()
 	p := newPipeline(t, newQueue(t, target{adapter: "kafka"}, queueOptions{ackTimeout: time.Minute}))
@@ -212,6 +219,7 @@ func TestKafkaTransactionalCopyReplacesItsOriginal(t *testing.T) {
 	for len(held) < 3 {
 		check(t, session.Fetch(ctx, 3, func(d consumer.Delivery) { held = append(held, d) }))
 	}
+	// The first try has a canceled context, and may or may not succeed.
 	expired, cancel := context.WithCancel(ctx)
 	cancel()
 	if held[1].Receipt.Forward(expired, consumer.Parking, nil) != nil {

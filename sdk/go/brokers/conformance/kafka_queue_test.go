@@ -24,6 +24,8 @@ func kafkaOptions(address string, timeout time.Duration) []kgo.Opt {
 	}
 }
 
+// createKafka creates q's source, parking and dead-letter topics, and sets its publisher and its
+// counters. The parking topic holds messages that a worker has set aside to retry later.
 func createKafka(t testing.TB, q *queue) {
 	t.Helper()
 	client := kafkaClient(t, q.URL)
@@ -55,6 +57,7 @@ func createKafka(t testing.TB, q *queue) {
 		})
 		return lag, ends.Error()
 	})
+	// Only dead letters that no replay has consumed count.
 	q.deadLetters = func() int {
 		replayed, _ := admin.FetchOffsets(t.Context(), q.dead.Group)
 		return len(slices.DeleteFunc(readCommitted(t, q.URL, q.dead.Name), func(r *kgo.Record) bool {

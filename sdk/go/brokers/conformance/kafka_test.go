@@ -67,6 +67,8 @@ func kafkaConsumer(t *testing.T, q *queue, cfg kafka.Config, handler handlerFunc
 	}))(t)
 }
 
+// These are the Kafka targets: {adapter, variant, TypeScript worker}. A scenario runs a target's
+// workers as processes, and verifyExactlyOnce checks that each event that it sent had one effect.
 var (
 	goKafka   = []target{{adapter: "kafka"}, {adapter: "kafka", variant: "transactional"}}
 	bothKafka = []target{{adapter: "kafka"}, {"kafka", "", true}}
@@ -81,6 +83,8 @@ func messagesWithKey(key string, ids ...string) (messages []outbox.Message) {
 	return messages
 }
 
+// The second of three records in a partition is stuck. Only the first may be committed, so the lag
+// is 2 even if the third has finished.
 func TestKafkaCommitsOnlyTheSettledPrefix(t *testing.T) {
 	t.Parallel()
 	for _, byPartition := range []bool{false, true} {
@@ -178,7 +182,8 @@ func abortEmptyTransaction(t *testing.T, q *queue) {
 	check(t, kerr.ErrorForCode(must(end.RequestWith(t.Context(), client))(t).ErrorCode))
 }
 
-// The record is above the clients' default limits, and fits its topic only with gzip.
+// The record is above the clients' default limits, and fits its topic only with gzip. It has no
+// event ID, so the worker must copy it to the dead-letter topic, which verifyExactlyOnce checks.
 func TestKafkaCopiesACompressedRecord(t *testing.T) {
 	forEachTarget(t, allKafka, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{sizeLimit: 20_000})

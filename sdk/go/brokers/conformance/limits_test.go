@@ -27,6 +27,7 @@ func TestMessageAtTheSizeLimitIsStillDeadLettered(t *testing.T) {
 		s, probeQueue := newScenario(t, g, options), newQueue(t, g, options)
 		sent := map[string]outbox.Message{}
 		for _, inHeader := range []bool{false, true} {
+			// Find the most padding, in the body or in a header, that the broker accepts.
 			limit := sort.Search(len(randomBytes()), func(size int) bool {
 				m := s.padded(fmt.Sprintf("%07d", size), size+1, inHeader)
 				m.Topic = probeQueue.topic
@@ -54,6 +55,7 @@ func TestMessageAtTheSizeLimitIsStillDeadLettered(t *testing.T) {
 			}
 			delete(sent, want.ID)
 		}
+		// The worker must still handle healthy events.
 		s.sendRounds(1)
 		s.awaitEffects()
 		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
@@ -62,6 +64,7 @@ func TestMessageAtTheSizeLimitIsStillDeadLettered(t *testing.T) {
 	})
 }
 
+// A hung handler holds the only unacknowledged message that the consumer allows, until the limit is lifted.
 func TestJetStreamWorkerLogsWhenMaxAckPendingBlocksIt(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{ackTimeout: poll.Timeout})
@@ -112,7 +115,8 @@ func (s *scenario) padded(id string, size int, inHeader bool) outbox.Message {
 	return m
 }
 
-// The loop holds far more messages than MaxInFlight while they wait.
+// The consumer loop holds far more messages than MaxInFlight while they wait for their key. A session
+// must deliver them in order without acknowledgements, and prefetch at most MaxInFlight more.
 func TestSessionFetchesBeyondMaxInFlightInOrder(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return !g.typescript && !g.ordered() }), func(t *testing.T, g target) {
 		const total, wanted = 10 * concurrency, 6 * concurrency

@@ -13,6 +13,9 @@ import (
 	"time"
 )
 
+// A target is {broker adapter, queue type, TypeScript worker}. A scenario runs its workers as
+// processes. Its verifyExactlyOnce methods check that each event that it sent had one effect.
+
 var onePerAdapter = targetsWhere(func(g target) bool { return g.variant == "" || g.variant == "quorum" })
 
 func TestUnreachableBrokerIsLogged(t *testing.T) {
@@ -82,6 +85,7 @@ func TestSilentlyDroppedSubscriptionIsReplaced(t *testing.T) {
 		s.URL = direct
 		s.sendDistinct(1, 0)
 		s.awaitSettled()
+		// Delete and recreate the queue, while the proxy drops the frame that would notify the worker.
 		n.cancels.Store(1)
 		s.deleteQueue(s.Name)()
 		s.sendDistinct(3, 0)

@@ -16,7 +16,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
-// The bodies are equal, so events with merged IDs would be acknowledged as duplicates.
+// The worker takes each event ID from the header "id". The bodies are equal, so events whose IDs were
+// rounded to the same value would be acknowledged as duplicates. A last message has all the values as
+// headers and always fails. Its dead-letter copy must keep them. A target's true means TypeScript.
 func TestNumericAMQPHeadersKeepFullPrecisionInIDsAndCopies(t *testing.T) {
 	forEachTarget(t, []target{{"rabbitmq", "quorum", false}, {"rabbitmq", "quorum", true}, {"amqp10", "quorum", false}}, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
@@ -75,7 +77,7 @@ func TestLargeSQSNumberKeepsItsDigitsInIDsAndCopies(t *testing.T) {
 		s := newScenario(t, g, queueOptions{})
 		s.idSource = "header"
 		attributes := map[string]types.MessageAttributeValue{}
-		for name := range strings.FieldsSeq("id a b c d e f g h i") { // enough for a packed copy
+		for name := range strings.FieldsSeq("id a b c d e f g h i") { // with the dead-letter headers, too many for SQS, so the copy packs them into one
 			attributes[name] = types.MessageAttributeValue{DataType: new("Number"), StringValue: new(id)}
 		}
 		must(connectSQS(s.URL).SendMessage(t.Context(), &awssqs.SendMessageInput{

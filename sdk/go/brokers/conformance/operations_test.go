@@ -20,6 +20,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A scenario's workers are separate processes, numbered from "0", and its ledger lists their grants and
+// effects. A message has settled once a worker has acknowledged it for good. A position is where the
+// broker stores a message, such as a Kafka offset.
+
 // deleteQueue deletes a queue, topic or stream, and returns a function that creates it again.
 func (s *scenario) deleteQueue(name string) (create func()) {
 	t, ctx := s.t, s.t.Context()
@@ -121,6 +125,7 @@ func (s *scenario) startSlowHandlers(n int) {
 	messages, granted := len(s.messages), len(s.ledger("granted", ""))
 	s.sendDistinct(n, 2*time.Second)
 	s.await("the slow handlers", func() bool { return len(s.ledger("granted", "")) >= granted+n })
+	// The queue operation may delete these messages, so do not wait for them to settle.
 	for i := messages; i < len(s.messages); i++ {
 		s.messages[i] = s.messages[0]
 	}
@@ -133,6 +138,7 @@ func (s *scenario) verifyExactlyOnceUnordered() {
 	s.verifyDeadLetters()
 }
 
+// verifyEffects checks that each event had exactly one effect.
 func (s *scenario) verifyEffects() {
 	s.t.Helper()
 	s.awaitSettled()
@@ -164,6 +170,7 @@ func purgeAndRecreateQueues(s *scenario) {
 	s.verifyDeadLetters()
 	clear(s.bad)
 
+	// Delete the dead-letter queue. The worker must keep a bad message until the queue is back.
 	create := s.deleteQueue(s.dead.Name)
 	if s.adapter == "redis" { // a copy creates the stream
 		create()
@@ -213,6 +220,8 @@ func TestReusedPositionsAreNewEvents(t *testing.T) {
 	})
 }
 
+// A slow handler finishes after its stream was recreated. A new message, whose handler hangs, has the
+// same sequence number and must stay in the backlog.
 func TestJetStreamAcknowledgesNothingInARecreatedStream(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{ackTimeout: time.Minute})
@@ -283,6 +292,7 @@ func TestJetStreamChecksItsConsumerBeforeALateAcknowledgement(t *testing.T) {
 	}
 }
 
+// Another worker has just read the entry, and may still handle it. So the trimmed entry is not dead-lettered.
 func TestRedisReportsNoTrimmedEntryOfALiveWorker(t *testing.T) {
 	t.Parallel()
 	s := newScenario(t, target{adapter: "redis"}, queueOptions{ackTimeout: time.Hour})

@@ -15,7 +15,8 @@ import (
 // outlived its lease can finish.
 const lateHandlerGrace = 2 * time.Second
 
-// operator resolves in-doubt events by looking up whether their effect happened.
+// operator resolves in-doubt events by looking up whether their effect happened. An event is in
+// doubt if its lease expired without a completion, and its policy allows no further attempt.
 type operator struct {
 	Warifu           *warifuServer
 	Consumer, Prefix string

@@ -27,6 +27,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// The outbox is a table of events that a relay publishes. A row's state is 0 while it waits and 2
+// once it is parked, which means that the relay has given up on it. The consumer's inbox records each
+// event in the same transaction as its effect, a row in the ledger table.
+
 // The test cuts the database off from the relay and the worker, while one event keeps
 // failing, another hangs its handler and a third cannot be published.
 func TestOutboxToInboxAppliesEventsOnceInOrderThroughAnOutage(t *testing.T) {
@@ -52,6 +56,7 @@ func TestOutboxToInboxAppliesEventsOnceInOrderThroughAnOutage(t *testing.T) {
 		p.await("the duplicates", func() bool { return p.published() && p.backlog() == 0 && p.loop.Stats().InFlight == 0 })
 		p.stop()
 
+		// Event n is number n/orderKeyCount of key n%orderKeyCount.
 		ledger, next := p.ledger(), map[int]int{}
 		for _, n := range ledger {
 			if n/orderKeyCount != next[n%orderKeyCount] || len(ledger) != healthy {
@@ -114,7 +119,7 @@ func pipelinePeakHeap(b *testing.B, g target, size int) (peak float64) {
 		}
 		p.box.write(b, events...)
 	}
-	// The backlog must not overtake the poison event.
+	// The backlog must not overtake the poison event, so hide it from the relay in an unused state.
 	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 3 WHERE length(body) = 1000"))(b)
 	before := heap()
 	p.start()
@@ -161,6 +166,7 @@ func newOutboxPipeline(t testing.TB, g target) *outboxPipeline {
 		p.TransactionalID = p.name
 	}
 	must(p.box.pool.Exec(t.Context(), must(inbox.DDL("postgres", ""))(t)+"CREATE TABLE ledger (position serial, event int)"))(t)
+	// Start with a failing event, a hanging one, and a parked one that blocks a follower of its key.
 	p.box.write(t, p.event("poison", 0), p.event("hang", 1), outbox.Event{Key: "unpublishable", Topic: p.topic})
 	must(p.box.pool.Exec(t.Context(), "UPDATE warifu_outbox SET state = 2 WHERE order_key = 'unpublishable'"))(t)
 	p.box.write(t, outbox.Event{Key: "unpublishable", Topic: p.topic})

@@ -105,6 +105,8 @@ func TestOutboxInvalidEventDoesNotFailItsBatch(t *testing.T) {
 	})
 }
 
+// The relay publishes the events of an outbox table. It parks an event, and so stops trying it, after
+// AttemptsMax rejections. Wrong credentials are an outage and must park nothing.
 func TestOutboxBadTopicDelaysOnlyItsEvents(t *testing.T) {
 	forEachTarget(t, publisherTargets, func(t *testing.T, g target) {
 		r := restrict[g.adapter](t, newQueue(t, g, queueOptions{}))

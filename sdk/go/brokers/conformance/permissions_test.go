@@ -58,6 +58,8 @@ func denySQS(t *testing.T, code func(action, queue string) string) string {
 func TestSQSWorkerNamesEachMissingPermission(t *testing.T) {
 	forEachTarget(t, []target{{adapter: "sqs"}, {"sqs", "", true}}, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
+		// Each row denies one action on the source queue, or on its "-parked" (retry) or "-dead" queue.
+		// By default, the error code is AccessDenied and the worker must name the action and the queue.
 		for _, c := range []struct{ action, suffix, code, want string }{
 			{action: "GetQueueAttributes"}, {action: "ReceiveMessage", suffix: "-parked"}, {action: "DeleteMessage"},
 			{action: "ChangeMessageVisibility", suffix: "-parked"}, {action: "SendMessage", suffix: "-dead"},
@@ -114,6 +116,7 @@ func TestRabbitMQWorkerNamesEachMissingPermission(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
 		address := s.URL
+		// Each user maps to what the worker's error must mention. rabbitUsers has their permissions.
 		for user, want := range map[string]string{"reader": "write permission", "writer": "read permission", "outsider": "permissions", "unknown": "password"} {
 			if user == "outsider" && g.adapter == "amqp10" { // RabbitMQ drops the connection without a reason
 				s.URL = withUser(address, user)

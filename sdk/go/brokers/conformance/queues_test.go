@@ -23,7 +23,9 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
-// queue is a source with its destinations, set up with the broker's own client.
+// queue is a source with its destinations, set up with the broker's own client. The destinations are
+// the dead-letter queue, and the parking queue for messages that a worker sets aside to retry later.
+// Each create function declares them on one broker, and sets the publisher and the two counters.
 type queue struct {
 	target
 	source
@@ -103,6 +105,7 @@ func withRetries(t testing.TB, query func() (int, error)) func() int {
 	}
 }
 
+// withChannel calls use on a new RabbitMQ connection, and returns the resulting queue's message count.
 func withChannel(url string, use func(*amqp.Channel) (amqp.Queue, error)) (int, error) {
 	conn, err := amqp.Dial(url)
 	if err != nil {

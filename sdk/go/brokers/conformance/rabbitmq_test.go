@@ -10,6 +10,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
+// A scenario's workers are separate processes, and its ledger lists their deliveries and effects.
+// sendOrdered publishes n events of one key. If the first is Gated, it fails until openGate, so the
+// worker holds the others. verifyOrderPerKey checks that each event had one effect, in its key's order.
+
 // RabbitMQ 4.2 lets no consumer raise the timeout, so the worker must get through it.
 func TestConsumerTimeoutKeepsTheOrder(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "rabbitmq" }), func(t *testing.T, g target) {
@@ -17,7 +21,7 @@ func TestConsumerTimeoutKeepsTheOrder(t *testing.T) {
 		s := newDeployScenario(t, g, queueOptions{rabbitArguments: amqp.Table{"x-consumer-timeout": timeout.Milliseconds()}})
 		s.sendOrdered("k", held, event{Gated: true})
 		s.startWorker("")
-		s.awaitFromLastWorker("delivered", 7*held) // more than the adapters assume without DeliveryLimit
+		s.awaitFromLastWorker("delivered", 7*held) // 7 deliveries each, above the limit that adapters assume without DeliveryLimit
 		s.wantLogLine("consumer-timeout")
 		s.openGate()
 		s.verifyOrderPerKey()
@@ -42,7 +46,8 @@ func TestMessageThatRabbitMQReleasesReturnsInOrder(t *testing.T) {
 	s.verifyOrderPerKey()
 }
 
-// The frozen worker loses its lease, but RabbitMQ keeps its messages until it is killed.
+// With SingleActive, workers elect one consumer through a lease. The frozen worker loses that lease,
+// but RabbitMQ keeps its messages until it is killed. The successor must not run later ones first.
 func TestSuccessorOfAFrozenWorkerWaitsForItsMessages(t *testing.T) {
 	t.Parallel()
 	s := newDeployScenario(t, target{adapter: "amqp10", variant: "quorum"}, queueOptions{})

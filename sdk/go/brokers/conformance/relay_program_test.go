@@ -20,6 +20,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
+// startRelayProgram starts warifu-relay, which publishes the events of the outbox table to a broker.
 func (o testOutbox) startRelayProgram(t *testing.T, broker string, flags ...string) *subprocess.Process {
 	t.Helper()
 	env := []string{

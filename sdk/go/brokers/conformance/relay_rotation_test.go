@@ -12,6 +12,8 @@ import (
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
+// The relay publishes an outbox table's events, and reads its broker and database URLs from files.
+// It starts with a broker user that no longer exists. publish waits until the relay has sent a new event.
 func TestRelayProgramReloadsRotatedCredentials(t *testing.T) {
 	t.Parallel()
 	dir, box := t.TempDir(), newOutbox(t)
@@ -41,7 +43,7 @@ func TestRelayProgramReloadsRotatedCredentials(t *testing.T) {
 		box.awaitPublished(t, p)
 	}
 	await("relay started", 1)
-	write("broker", withUser(broker.url, "relay"))
+	write("broker", withUser(broker.url, "relay")) // start 2
 	publish()
 
 	// The database does not know this user yet, which at startup would end the relay.
@@ -49,7 +51,7 @@ func TestRelayProgramReloadsRotatedCredentials(t *testing.T) {
 	await("relay started", 3)
 	write("database", "not a URL")
 	await("the new credentials are unusable", 1)
-	write("database", database)
+	write("database", database) // start 4
 	publish()
 
 	p.MustSignal(t, syscall.SIGHUP)

@@ -18,7 +18,7 @@ import (
 // Kafka checks each token's scope and expiry. The identity provider is a mock.
 func TestRelayProgramSignsInWithOAuth(t *testing.T) {
 	t.Parallel()
-	const lifetime = 4
+	const lifetime = 4 // seconds
 	var expiry atomic.Int64
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if id, secret, _ := r.BasicAuth(); id != "relay" || secret != "test" || r.FormValue("grant_type") != "client_credentials" || r.FormValue("audience") != "kafka" {
@@ -35,6 +35,7 @@ func TestRelayProgramSignsInWithOAuth(t *testing.T) {
 	q, box := newQueue(t, target{adapter: "kafka"}, queueOptions{}), newOutbox(t)
 	address := "kafka://127.0.0.1:" + kafkaSASLPort() + "?sasl=oauthbearer&audience=kafka&extension=pool=a&token_url=" + url.QueryEscape(provider.URL)
 	box.write(t, outbox.Event{Topic: q.topic})
+	// With an unknown client or the wrong scope, the relay must log the cause.
 	for logged, address := range map[string]string{"HTTP status 401": withUser(address, "nobody"), "insufficient_scope": withUser(address, "relay") + "&scope=read"} {
 		p := box.startRelayProgram(t, address, "--publish-timeout", "1s", "--lease", "2s")
 		poll.Eventually(t, logged, func() bool { return strings.Contains(p.Output(), logged) })
@@ -46,9 +47,10 @@ func TestRelayProgramSignsInWithOAuth(t *testing.T) {
 	time.Sleep(time.Until(time.Unix(expiry.Load()+1, 0)))
 	box.write(t, outbox.Event{Topic: q.topic})
 	box.awaitPublished(t, p)
-	fetch(t, q.source, 2)
+	fetch(t, q.source, 2) // both events must have reached the topic
 }
 
+// Prisma's URLs have parameters that PostgreSQL drivers reject. The relay must still publish the event.
 func TestRelayProgramAcceptsAPrismaDatabaseURL(t *testing.T) {
 	t.Parallel()
 	for _, pooled := range []string{"false", "true"} {

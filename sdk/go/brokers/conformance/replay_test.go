@@ -18,6 +18,10 @@ import (
 	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
+// A replay runs dead letters through the handler again. Events with the fault "bug" are dead-lettered
+// at first, and succeed in a replay. Its result counts the messages that it replayed, that failed
+// again, and that it kept without a try. The ledger lists the effects of all worker processes.
+
 // A replay filters by reason, obeys its limit, survives a crash, and sends nothing to the source.
 func TestReplayRunsEachFixedDeadLetterOnce(t *testing.T) {
 	forEachTarget(t, targets, func(t *testing.T, g target) {
@@ -31,7 +35,7 @@ func TestReplayRunsEachFixedDeadLetterOnce(t *testing.T) {
 		w := s.startWorker("")
 		s.events = s.sendFaulty(fixable, consumer.ReasonHandlerFailed, event{Fault: "bug"})
 		s.awaitSettled()
-		s.bad = map[string]string{}
+		s.bad = map[string]string{} // only the next two, without an event ID, must stay dead letters
 		s.sendBad(consumer.ReasonNoID, event{}, nil)
 		s.sendBad(consumer.ReasonNoID, event{}, nil)
 		s.awaitSettled()
@@ -60,6 +64,8 @@ func TestReplayRunsEachFixedDeadLetterOnce(t *testing.T) {
 	})
 }
 
+// The handler is down, and replays are interrupted twice as often as the dead-letter queue's delivery
+// limit allows. RabbitMQ must not drop a dead letter.
 func TestInterruptedReplaysLoseNothing(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.variant == "quorum" }), func(t *testing.T, g target) {
 		const limit, letters = 5, 3
@@ -112,7 +118,7 @@ func (s *scenario) wantReplay(options consumer.ReplayOptions, want string) {
 	}
 }
 
-// The shared set-up has a reader of the dead letters, whose consumer a replay shares.
+// The usual set-up creates the JetStream consumer that a replay reads with. Recreating the stream removes it.
 func TestJetStreamReplayCreatesItsConsumer(t *testing.T) {
 	forEachTarget(t, targetsWhere(func(g target) bool { return g.adapter == "jetstream" }), func(t *testing.T, g target) {
 		for _, retention := range []natsjs.RetentionPolicy{natsjs.WorkQueuePolicy, natsjs.LimitsPolicy} {

@@ -38,7 +38,7 @@ type event struct {
 	ID      string `json:"id,omitempty"`
 	Poison  bool   `json:"poison,omitempty"`
 	SleepMs int    `json:"sleepMs,omitempty"`
-	// FailAfterEffect leaves the event in doubt.
+	// FailAfterEffect leaves the event in doubt: only an operator can decide whether it runs again.
 	FailAfterEffect bool `json:"failAfterEffect,omitempty"`
 	// Gated fails without an effect while the file tuning.Gate exists.
 	Gated bool `json:"gated,omitempty"`
@@ -48,7 +48,9 @@ type event struct {
 }
 
 // scenario is one queue with its worker processes. The workers append a line to a shared
-// ledger file for each delivery, grant, effect, parking and settlement.
+// ledger file for each delivery, grant, effect, parking and settlement. To park a message is to
+// move it to a second queue for a later retry. It has settled once it is acknowledged for good,
+// with or without a dead letter.
 type scenario struct {
 	*queue
 	t                *testing.T
@@ -76,8 +78,10 @@ func newScenario(t *testing.T, g target, o queueOptions) *scenario {
 	return s
 }
 
+// useShortLease selects the consumer "hold". It has shortLease, and an expired lease puts an event in doubt.
 func (s *scenario) useShortLease() { s.tuning.Consumer, s.operator.Consumer = "hold", "hold" }
 
+// useInbox makes the workers deduplicate in their own database, in the transaction of the effect.
 func (s *scenario) useInbox() {
 	s.database = must(pgx.Connect(s.t.Context(), testdb.Schema(s.t)))(s.t)
 	s.t.Cleanup(func() { _ = s.database.Close(context.Background()) })
@@ -114,6 +118,7 @@ func (s *scenario) startWorker(crash string) *subprocess.Process {
 
 func (s *scenario) lastWorker() *subprocess.Process { return s.workers[len(s.workers)-1] }
 
+// message returns the next message, with the ID m0, m1 and so on, and expects it to settle.
 func (s *scenario) message(key string, e event) outbox.Message {
 	id := fmt.Sprint("m", len(s.messages))
 	s.messages = append(s.messages, id)
@@ -158,6 +163,7 @@ func (s *scenario) ledger(kind, worker string) (subjects []string) {
 	return subjects
 }
 
+// missing returns the elements of want that got lacks.
 func missing(want, got []string) []string {
 	return slices.DeleteFunc(slices.Clone(want), func(id string) bool { return slices.Contains(got, id) })
 }

@@ -149,6 +149,8 @@ func (w *warifuServer) start() error {
 	return err
 }
 
+// declare creates a consumer. After an expired lease, "REGRANT" grants the event again, and "HOLD"
+// leaves it to an operator.
 func (w *warifuServer) declare(consumer, onLeaseLoss string, lease time.Duration) error {
 	return run(command(w.ClientEnv(), w.binary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
 		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String()))
@@ -249,6 +251,7 @@ var motoServer = sharedServer("moto", func(_, port string) (*server, error) {
 	return &server{front.URL, func() error { down.Store(false); return nil }, func() { down.Store(true); front.CloseClientConnections() }}, moto.start()
 })
 
+// must(f())(t) returns f's value, and fails the test on its error.
 func must[T any](value T, err error) func(testing.TB) T {
 	return func(t testing.TB) T {
 		t.Helper()

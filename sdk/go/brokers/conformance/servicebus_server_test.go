@@ -138,6 +138,7 @@ func serveBus(conn net.Conn) {
 	}
 }
 
+// handle responds to one frame. Fields are accessed and sent by their position in the AMQP 1.0 specification.
 func (c busChannel) handle(body []byte, sessions map[uint16]*uint32) {
 	bus.Lock()
 	defer bus.Unlock()
@@ -201,6 +202,7 @@ func (l *busLink) receive(payload []byte) {
 	}
 }
 
+// renewBusLock responds with 200, or with 410 if the message is no longer locked.
 func renewBusLock(queue string, request *goamqp.Message) {
 	status := int32(410)
 	body, _ := request.Value.(map[string]any)
@@ -220,6 +222,7 @@ func renewBusLock(queue string, request *goamqp.Message) {
 	}
 }
 
+// deliverBus locks each unlocked message and sends it to a receiver that has credit.
 func deliverBus() {
 	bus.Lock()
 	defer bus.Unlock()

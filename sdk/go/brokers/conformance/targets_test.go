@@ -66,6 +66,7 @@ func (g target) String() string {
 	return strings.TrimSuffix(language+"-"+g.adapter+"-"+g.variant, "-")
 }
 
+// ordered reports whether the broker itself keeps the order of a key's messages.
 func (g target) ordered() bool { return g.adapter == "kafka" || g.variant == "fifo" }
 
 func targetsWhere(keep func(target) bool) []target {

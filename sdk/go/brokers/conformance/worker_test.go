@@ -45,13 +45,14 @@ type workerConfig struct {
 	Tuning   tuning
 }
 
+// tuning holds a worker's consumer settings and its injected faults.
 type tuning struct {
 	Consumer                     string
 	MaxAttempts, Concurrency     int
 	HandlerTimeout, DrainTimeout time.Duration
 	RetryPeriod                  time.Duration
 	SingleActive                 bool
-	Gate                         string
+	Gate                         string // a file; while it exists, events with Gated set fail
 	// Outage is a file. While it exists, the handler fails with the kind of error that it names.
 	Outage string
 	// Replay makes the worker replay dead letters and exit.
@@ -70,6 +71,8 @@ var typeScriptWorker = sync.OnceValues(func() ([]string, error) {
 	return []string{"node", "--no-opt", "--single-threaded-gc", "--min-semi-space-size=16", filepath.Join(dir, "worker.mjs")}, err
 })
 
+// worker is the test binary run as a consumer process. It appends what it does to the ledger
+// file, which the test reads.
 type worker struct {
 	workerConfig
 	ledger *os.File
@@ -188,6 +191,7 @@ func (w *worker) handle(m *consumer.Message, effect func(id string) error) (wari
 	return warifu.Completion{}, err
 }
 
+// injectFault fails, crashes or hangs the handler, as the event and the tuning files specify.
 func (w *worker) injectFault(e *event) error {
 	if _, err := os.Stat(w.Tuning.Gate); e.Gated && err == nil {
 		return warifu.Retryable(errors.New("the gate is closed"))
@@ -226,7 +230,8 @@ func (w *worker) record(kind, subject string) error {
 	return err
 }
 
-// recordingBroker writes deliveries and settlements to the ledger.
+// recordingBroker writes each delivery to the ledger, and then "parked" if the message was moved
+// to the retry queue, or else "settled" when it is acknowledged.
 type recordingBroker struct {
 	consumer.Broker
 	worker *worker

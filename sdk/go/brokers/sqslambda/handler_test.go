@@ -47,7 +47,8 @@ func invoke(t *testing.T, handler sqslambda.Handler, event string) (string, erro
 	return string(response), err
 }
 
-// batch returns an event whose messages m0, m1 and so on share a group.
+// batch returns an event whose messages m0, m1 and so on share a group. Each has two plain attributes.
+// "warifu-attributes" packs two more, as the SDK does beyond SQS's limit. A plain one takes precedence.
 func batch(queue string, ids ...string) string {
 	var records []string
 	for i, id := range ids {
