@@ -119,7 +119,7 @@ func pipelinePeakHeap(b *testing.B, g target, size int) (peak float64) {
 		}
 		p.box.write(b, events...)
 	}
-	// The backlog must not overtake the poison event, so hide it from the relay in an unused state.
+	// The backlog must not overtake the poison event, so mark it as skipped (state 3) at first.
 	must(p.box.pool.Exec(b.Context(), "UPDATE warifu_outbox SET state = 3 WHERE length(body) = 1000"))(b)
 	before := heap()
 	p.start()
