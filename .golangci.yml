@@ -223,7 +223,7 @@ linters:
         linters: [gosec, noctx, errchkjson, unparam] # a test's paths, secrets and randomness are its own
       - path: ^sdk/go/brokers/conformance/
         linters: [thelper]
-        source: 'each\(t, ' # these functions are subtests, not helpers
+        source: 'forEachTarget\(t, ' # these functions are subtests, not helpers
       - path: ^sdk/go/
         linters: [forbidigo] # a library has no cmd: New reads WARIFU_URL and WARIFU_API_KEY, leases need the monotonic clock
         text: time\.(Now|Since|Until)|os\.Getenv
