@@ -98,7 +98,7 @@ func TestGoodputRecoversAfterAStallWithoutARetryStorm(t *testing.T) {
 		stalled := make(chan struct{})
 		s.store.stall.Store(&stalled)
 		s.generateLoad(load, 30*time.Second, call)
-		stuck := s.goodput(42-1, 42)
+		stuck := s.goodput(39, 40) // the last second of the stall
 		amplified := float64(s.attempts.Load()-attempts) / float64(s.logicalCalls.Load()-logical)
 		limit := s.limiter.Limit()
 		close(stalled)
