@@ -20,6 +20,7 @@ async function fillReason(page: Page, reason: string): Promise<void> {
   await page.getByRole("dialog").last().getByLabel("Reason").fill(reason);
 }
 
+// Forgetting a claim discards its outcome, so that the event's next delivery runs again.
 test("claims are forgotten in bulk by filter or by selection, and each is audited", async () => {
   const { claims } = testbed.api();
   for (let i = 0; i < 30; i++) {
@@ -46,7 +47,7 @@ test("claims are forgotten in bulk by filter or by selection, and each is audite
   await page.getByRole("dialog").getByRole("button", { name: "Close", exact: true }).last().click();
   await page.getByText("forgotten").first().waitFor();
 
-  // Select two claims with the keyboard.
+  // Select two claims with the keyboard: "j" moves to the next row, and "x" selects it.
   await page.goto(`${visitor.base}claims?consumer=bulk&prefix=new`);
   await page.getByText("new-20").waitFor();
   for (const key of ["j", "x", "j", "x"]) await page.keyboard.press(key);
@@ -90,14 +91,16 @@ test("a policy change is previewed, and is applied only on save", async () => {
     .first()
     .waitFor();
   const stored = await testbed.api().tenant.getConsumer({ name: "payments" });
-  expect(stored.consumer?.policy?.redeliveryWindow?.seconds).toBe(604_800n);
+  expect(stored.consumer?.policy?.redeliveryWindow?.seconds).toBe(604_800n); // 7 days
   expect(await auditedActions("the broker keeps them for a week")).toHaveLength(1);
   expect(await auditedActions("new team")).toHaveLength(1);
   await visitor.expectNoErrorsAndClose();
 });
 
+// A finding is a problem that the server records for an operator.
 test("findings can be assigned, and resolved in bulk", async () => {
   const { claims, tenant } = testbed.api();
+  // Each report of a handler that may have run during an outage creates one finding.
   for (const name of ["bank-a", "bank-b"]) {
     const run = { consumer: name, eventId: "transfer", attemptId: crypto.randomUUID(), evidence: Evidence.MAY_HAVE_RUN };
     await claims.reconcile({ items: [{ ...run, ranAt: { seconds: BigInt(Math.floor(Date.now() / 1000)) } }] });
@@ -134,6 +137,7 @@ test("a platform admin creates, inspects, suspends and deletes a tenant", async 
 
   await page.goto(`${visitor.base}claims`);
   await page.getByText("This page shows one tenant at a time").waitFor();
+  // An earlier test stored the claim "new-29" in the tenant "dev".
   await page.goto(`${visitor.base}claims?tenant=dev&consumer=bulk&open=new-29&of=bulk`);
   await page.getByText("Platform admin keys cannot read results").waitFor();
   await page.goto(`${visitor.base}keys?tenant=acme`);

@@ -12,18 +12,21 @@ beforeAll(async () => {
   return () => testbed.stop();
 });
 
+// In observe mode every handler runs, and the server only records what it would have decided.
 test("a team observes its duplicates, and then enforces under a new name", async () => {
   const { url, apiKey } = testbed.server;
   const [observing, enforcing] = [createClient({ url, apiKey, observe }), createClient({ url, apiKey })];
   for (const client of [observing, enforcing]) onTestFinished(() => client.close());
   let runs = 0;
   const handler = (): { body: string } => ({ body: String(++runs) });
+  // The same event arrives three times: as new, as a duplicate, and with different content.
   for (const content of [1, 1, 2]) {
     await observing.do({ consumer: "orders", id: "o-1", digests: [{ scheme: "test", value: Uint8Array.of(content) }] }, handler);
     await flushReports(observing);
   }
   expect(runs).toBe(3);
 
+  // The alias "sales" shares the records of "orders", so the enforcing client finds a duplicate and runs nothing.
   const aliases = createApi(AliasService, createConnectTransport({ baseUrl: url }));
   await aliases.addAlias(
     { consumer: "orders", alias: "sales", change: { reason: "a test" } },

@@ -22,7 +22,7 @@ async function completeEvent(consumer: string, eventId: string, result: string):
   });
 }
 
-/** Puts an event in doubt, by letting its lease expire under HOLD. */
+/** Puts an event in doubt: its lease expires under the HOLD policy, which allows no new attempt until an operator decides. */
 async function putInDoubt(consumer: string, eventId: string): Promise<void> {
   const { claims, tenant } = testbed.api();
   await tenant.putConsumer({
@@ -51,6 +51,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByText("order-17").waitFor();
     await visitor.screenshot("claims");
 
+    // Search for the completed claim. Its result keeps every digit of a number that a double cannot hold.
     await page.keyboard.press("/");
     await page.keyboard.type("consumer:shop id:order");
     await page.keyboard.press("Enter");
@@ -62,6 +63,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     const link = page.url();
     await page.keyboard.press("Escape");
 
+    // Resolve the claim in doubt.
     await page.getByRole("link", { name: "In doubt" }).click();
     await page.getByText("transfer-1").click();
     await page.getByRole("button", { name: "Allow retry…" }).click();
@@ -71,6 +73,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     await page.getByText("The next claim returns GRANTED").waitFor();
     await page.keyboard.press("Escape");
 
+    // Create a key, and rotate one.
     await page.getByRole("link", { name: "API keys" }).click();
     await page.getByRole("button", { name: "Create key" }).click();
     await page.getByLabel("Reason").fill("for the shop");
@@ -123,7 +126,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       await page.getByText(`${ids.length} claims`, { exact: true }).waitFor();
       await visitor.screenshot("hostile");
       const rows = page.getByRole("row");
-      expect(await rows.count()).toBe(ids.length + 1);
+      expect(await rows.count()).toBe(ids.length + 1); // including the header row
       for (let i = 1; i <= ids.length; i++) {
         await rows.nth(i).getByRole("gridcell").nth(1).click();
         await page.getByText("The next claim returns DUPLICATE").waitFor();
@@ -240,7 +243,9 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
     const page = await visitor.context.newPage();
     await page.goto(other.url);
     await page.waitForLoadState("networkidle");
+    // Chromium shows its error page in a frame that it refuses to load.
     expect(page.frames().map((frame) => frame.url())).toContain("chrome-error://chromewebdata/");
+    // The other site tries to create a key, with and without a preflight. The number of keys must not change.
     const method = `${visitor.base}api/warifu.v1.TenantAdminService/CreateKey`;
     const before = (await testbed.api().tenant.listKeys({})).keys.length;
     await page.evaluate(async (url) => {
@@ -264,6 +269,7 @@ describe.each(["the embedded store", "PostgreSQL"] as const)("on %s", (store) =>
       );
     }, method);
     expect((await testbed.api().tenant.listKeys({})).keys.length).toBe(before);
+    // A cross-site sign-out is refused too, so the visitor is still signed in after a reload.
     const refused = await fetch(`${visitor.base}session`, {
       method: "DELETE",
       headers: { "Sec-Fetch-Site": "cross-site", Cookie: `${cookie?.name}=${cookie?.value}` },

@@ -13,7 +13,7 @@ beforeAll(async () => {
   return () => testbed.stop();
 });
 
-/** Puts the events 0000, 0001 and so on in doubt. */
+/** Puts the events 0000, 0001 and so on in doubt: their leases expire under HOLD, so they wait for an operator. */
 async function putInDoubt(consumer: string, count: number): Promise<void> {
   const { claims, tenant, admin } = testbed.api();
   await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
@@ -46,8 +46,10 @@ test("claims in doubt are exported, and resolved from the file", async () => {
   await page.getByRole("button", { name: "Export all that match" }).click();
   const exported = await readFile(await (await download).path(), "utf8");
   expect(exported).toMatch(/^\ufeffaction,event_id,/);
+  // The first column is the action, which the export leaves empty. The prefix "text:" protects an ID from spreadsheets.
   const file = exported.replace("\n,text:0000,", "\nretry,text:0000,");
 
+  // This file has two errors: an ID that a spreadsheet has turned into a number, and a second copy of line 3.
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
   await upload(page, `${file.replace("text:0998", "998")}${file.split("\n")[2] ?? ""}`);
   await page.getByText("Line 1000 (0998):").waitFor();
@@ -55,6 +57,7 @@ test("claims in doubt are exported, and resolved from the file", async () => {
   await page.getByRole("dialog").getByLabel("Reason").fill("a test");
   expect(await page.getByRole("button", { name: "Apply" }).isDisabled()).toBe(true);
   await visitor.screenshot("file-invalid");
+  // The valid file retries the event 0000, and resolves the other 999 with the default action.
   await upload(page, file);
   await page.getByLabel("Rows without an action").selectOption("resolve");
   await page.getByText("999 to resolve, 1 to retry").waitFor();
@@ -63,6 +66,7 @@ test("claims in doubt are exported, and resolved from the file", async () => {
   await page.getByRole("button", { name: "Done" }).click();
   await page.getByText("No matching claims").waitFor();
 
+  // No claim is in doubt now, so nothing is exported, and the same file changes nothing.
   await page.getByRole("button", { name: "Export all that match" }).click();
   await page.getByText("nothing was exported").waitFor();
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
@@ -86,6 +90,7 @@ test("a team adds a webhook, sees that it fails, and resolves all claims that ma
   await page.getByRole("button", { name: "Done" }).click();
   await page.getByRole("button", { name: "Send a test message" }).click();
   await page.getByText("accepted the test message").waitFor();
+  // The next claim in doubt triggers a webhook delivery, which fails.
   status = 503;
   await putInDoubt("hook", 1);
   const failing = page.getByText("Deliveries have been failing since");

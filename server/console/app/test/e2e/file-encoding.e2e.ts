@@ -13,6 +13,7 @@ beforeAll(async () => {
 
 const refunded = { text: "返金済み", shiftJis: Buffer.from("95d48be08dcf82dd", "hex") };
 
+/** Lets the events' leases expire under the HOLD policy, so that they are in doubt until an operator resolves them. */
 async function putInDoubt(consumer: string, eventIds: readonly string[]): Promise<void> {
   const { claims, tenant, admin } = testbed.api();
   await tenant.putConsumer({ name: consumer, policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
@@ -47,6 +48,7 @@ test("a Shift-JIS file is refused until its encoding is declared, and the previe
   await page.getByRole("button", { name: "Resolve from a file…" }).click();
   await page.getByLabel("CSV file").setInputFiles({ name: "decided.csv", mimeType: "text/csv", buffer });
   await page.getByRole("dialog").getByLabel("Reason").fill("a test");
+  // Line 1 is the header, so the seventh event, "g", is on line 8.
   await page.getByText(/Line 8: the text is not UTF-8/).waitFor();
   const apply = page.getByRole("button", { name: "Apply" });
   expect(await apply.isDisabled()).toBe(true);
@@ -54,7 +56,7 @@ test("a Shift-JIS file is refused until its encoding is declared, and the previe
   await page.getByLabel("Encoding").selectOption("shift_jis");
   const samples = page.getByRole("table", { name: "Sample rows, read as shift_jis" });
   await samples.getByRole("row", { name: `8 resolve g ${refunded.text}` }).waitFor();
-  expect(await samples.locator("tbody tr").count()).toBe(5);
+  expect(await samples.locator("tbody tr").count()).toBe(5); // the preview shows only a sample of the 7 rows
   await visitor.screenshot("file-encoding");
   await apply.click();
   await page.getByText("7 resolved").waitFor();

@@ -35,6 +35,7 @@ beforeAll(async () => {
   for (let batch = 0; batch < 9; batch++) {
     await worker.claims.batchClaim({ items: Array.from({ length: 500 }, (_, i) => completed(`old-${batch}-${i}`)) });
   }
+  // Forgetting the 9 batches of 500 claims writes the 4,500 audit entries.
   const forget = { consumer: "orders", eventIdPrefix: "old-", states: [State.COMPLETED], action: BulkAction.FORGET, reason: "tidy" };
   let pageToken = "";
   do pageToken = (await worker.admin.resolveClaims({ ...forget, pageToken })).nextPageToken;
@@ -57,10 +58,12 @@ test("tenants are filtered by name, note and status, beyond the first page", asy
   await visitor.signIn(await testbed.platformKey(), "tenants");
   await page.getByLabel("Search tenants").fill("retail");
   await page.keyboard.press("Enter");
+  // The tenants are the 520 teams, "bank", "shop" and the server's own "dev".
   await page.getByText("1 of 523 tenants").waitFor();
   await page.reload();
   expect(await rows(page, "Tenants").textContent()).toContain("shop");
 
+  // "shop" is suspended.
   await page.getByRole("combobox", { name: "Status" }).click();
   await page.getByRole("option", { name: "Active" }).click();
   await page.getByText("No matching tenants").waitFor();
@@ -68,7 +71,8 @@ test("tenants are filtered by name, note and status, beyond the first page", asy
   await page.getByText("523 tenants", { exact: true }).waitFor();
   expect(await page.getByLabel("Search tenants").inputValue()).toBe("");
   await page.getByRole("button", { name: "Show more" }).click();
-  expect(await rows(page, "Tenants").count()).toBe(400);
+  expect(await rows(page, "Tenants").count()).toBe(400); // the table grows by 200 rows at a time
+  // This opens the URL, whose filter matches team-51 and team-510 to team-519.
   await expectAccessible(visitor, "tenants?match=TEAM-51&status=active", "wide");
   expect(await rows(page, "Tenants").count()).toBe(11);
   await visitor.expectNoErrorsAndClose();
@@ -106,7 +110,7 @@ test("a search of all tenants warns when it is incomplete, or the server is too 
   });
   await visitor.findEvent("order-2");
   await page.getByText("The search is incomplete").waitFor();
-  expect(calls).toBe(20);
+  expect(calls).toBe(20); // the console stops after 20 pages
   await visitor.screenshot("search-incomplete");
   await page.unrouteAll();
   await page.getByRole("button", { name: "Continue searching" }).click();
@@ -169,6 +173,7 @@ test("the audit log is filtered although an older server ignores the filter", as
       return Response.json({ ...((await response.json()) as object), scanned: undefined });
     };
   });
+  // The actor filter is a part of the key's ID, in another case.
   await visitor.signIn(deployKey.secret, `audit?action=consumer.&actor=${deployKey.id.slice(2, 12).toUpperCase()}`);
   await page.getByText("1 entry", { exact: true }).waitFor();
   expect(await exportedReasons(page)).toEqual(["the first consumer"]);

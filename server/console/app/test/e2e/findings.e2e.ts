@@ -3,6 +3,7 @@ import { FindingState } from "../../src/gen/warifu/v1/admin_pb";
 import { Evidence, OnLeaseLoss, Outcome } from "../../src/gen/warifu/v1/claim_pb";
 import { startTestbed, Visitor, type Testbed } from "./testbed";
 
+// A finding is a problem that the server records for an operator. A consumer has one finding for all its claims in doubt.
 let testbed: Testbed;
 beforeAll(async () => {
   testbed = await startTestbed();
@@ -11,7 +12,7 @@ beforeAll(async () => {
 
 const slow = { timeout: 60_000 };
 
-/** Lets a lease expire under HOLD, and returns a function that completes its claim late. */
+/** Lets a lease expire under HOLD, which puts its claim in doubt. Returns a function that completes the claim late. */
 async function loseLease(eventId: string): Promise<() => Promise<unknown>> {
   const { claims } = testbed.api();
   const key = { consumer: "charges", eventId, attemptId: crypto.randomUUID() };
@@ -19,6 +20,7 @@ async function loseLease(eventId: string): Promise<() => Promise<unknown>> {
   return () => claims.complete({ ...key, fence: grant?.fence ?? 0n, completion: { outcome: Outcome.SUCCEEDED } });
 }
 
+/** Waits until the in-doubt finding counts this many claims. */
 async function awaitCount(count: number): Promise<void> {
   const details = async (): Promise<string | undefined> =>
     (await testbed.api().tenant.listFindings({ kind: "in_doubt" })).findings[0]?.details;
@@ -29,6 +31,7 @@ test("an in-doubt finding can be assigned but not resolved, and closes with its 
   const { tenant, claims } = testbed.api();
   await tenant.putConsumer({ name: "charges", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   const completions = [await loseLease("a")];
+  // A report of a handler that may have run creates a second finding, of a kind that can be resolved.
   const ranAt = { seconds: BigInt(Math.floor(Date.now() / 1000)) };
   await claims.reconcile({ items: [{ consumer: "mail", eventId: "m", attemptId: crypto.randomUUID(), evidence: Evidence.MAY_HAVE_RUN, ranAt }] });
   await awaitCount(1);
@@ -41,6 +44,7 @@ test("an in-doubt finding can be assigned but not resolved, and closes with its 
   expect(await row.getByRole("checkbox").count()).toBe(0);
   await visitor.screenshot("finding-in-doubt");
 
+  // The bulk action includes only that second finding.
   await page.getByRole("button", { name: "Resolve all that match…" }).click();
   await page.getByText("Resolve 1 finding").waitFor();
   await page.getByRole("dialog").getByLabel("Reason").fill("checked");
@@ -60,6 +64,7 @@ test("an in-doubt finding can be assigned but not resolved, and closes with its 
   await row.getByRole("link", { name: "View claims" }).click();
   await page.waitForURL(/\/in-doubt\?.*consumer=charges/);
 
+  // The late completions end the doubt, which closes the finding.
   for (const complete of completions) await complete();
   await awaitCount(0);
   expect((await tenant.listFindings({ states: [FindingState.OPEN, FindingState.ASSIGNED] })).findings).toEqual([]);

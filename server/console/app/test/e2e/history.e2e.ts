@@ -12,6 +12,7 @@ async function read(page: Page, consumer: string, eventId: string): Promise<{ ca
   return { card: collapse(await card.innerText()), entries: (await card.getByRole("listitem").allInnerTexts()).map(collapse) };
 }
 
+/** Matches a string that contains these patterns in this order. */
 const inOrder = (...texts: string[]): unknown => expect.stringMatching(new RegExp(texts.join(".*")));
 
 describe.each([
@@ -29,6 +30,7 @@ describe.each([
   });
 
   test("every server shows each event's full history without a click, and counts what was sent", async () => {
+    // This sends one event for each scenario below. `sent.decisions` has the decision of every claim.
     const sent = await sendScenarios(testbed, target);
     await testbed.restart();
     const key = `API key checkout ${sent.workerKeyId}`;
@@ -83,6 +85,7 @@ describe("the event page", () => {
       consumer, eventId, historyWorker: worker, attemptId: crypto.randomUUID(), lease: { seconds },
     });
 
+  // `read` fails unless the page shows exactly the given event ID.
   test("keeps IDs intact through the search box, the claims filter and a reload, and shows names as text", async () => {
     const markup = "<img src=x onerror=alert(1)>";
     const ids = ["007", "1e3", "true", '{"a": [1]}', '"quoted"', " a+b %20&id=c#d ", "urn:order:1", "../é/注文?", markup];
@@ -98,6 +101,7 @@ describe("the event page", () => {
       expect(entries[0], id).toContain(`Worker ${markup}U+202E`);
     }
     expect(await page.locator("img").count()).toBe(0);
+    // Each entry has the text typed into the claims filter, and the event ID that it must open.
     for (const [typed, id] of Object.entries({ "id:1e3": "1e3", " a+b %20&id=c#d ": " a+b %20&id=c#d " })) {
       await page.getByRole("link", { name: "Claims", exact: true }).click();
       await page.getByLabel("Search", { exact: true }).fill(typed);
@@ -106,7 +110,7 @@ describe("the event page", () => {
       await page.reload();
       await read(page, "odd", id);
     }
-    // The event page has no filter of its own, so "/" goes to the header.
+    // The event page has no filter of its own, so "/" goes to the header. The page offers to drop the trailing space.
     await page.keyboard.press("/");
     await page.keyboard.type("007 ");
     await page.keyboard.press("Enter");
@@ -118,6 +122,7 @@ describe("the event page", () => {
   test("resolves a claim and adds the action to its timeline", async () => {
     const { tenant, claims } = testbed.api();
     await tenant.putConsumer({ name: "bank", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: change() });
+    // The lease of 1 s expires under the HOLD policy, so the claim is in doubt until an operator resolves it.
     await claim("bank", "transfer-1", "", undefined, 1n);
     const visitor = await Visitor.at(testbed);
     const { page } = visitor;
@@ -133,6 +138,7 @@ describe("the event page", () => {
     await visitor.expectNoErrorsAndClose();
   });
 
+  // A reference is a searchable label on a claim. Here it is an HTTP caller's idempotency key, whose event ID is a hash.
   test("finds unfinished claims by their reference, and resolves only the chosen one", async () => {
     const { tenant, claims } = testbed.api();
     await tenant.putConsumer({ name: "api", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: change() });
@@ -165,6 +171,7 @@ describe("the event page", () => {
     const keyOf = async (name: string, consumerPrefix: string): Promise<string> =>
       (await tenant.createKey({ tenant: name, scopes: ["claim", "read"], consumerPrefix, change: change() })).secret;
     const [acme, team] = [await keyOf("acme", ""), await keyOf("dev", "team-")];
+    // The event "shared" is claimed three times. Each worker's name shows its tenant and its consumer.
     await claim("team-a", "shared", "dev-team");
     await claim("other", "shared", "dev-other");
     await claim("other", "shared", "acme-other", acme);
@@ -172,6 +179,7 @@ describe("the event page", () => {
 
     const visitor = await Visitor.at(testbed);
     const { page } = visitor;
+    // Columns: the API key, the URL and the workers that the page must show.
     const cases = [
       // A tenant's key cannot select another tenant through the URL.
       [acme, "events?id=shared&tenant=dev", ["acme-other"]],
@@ -186,6 +194,7 @@ describe("the event page", () => {
     await page.getByLabel("Clear tenant").click();
     await page.getByRole("table", { name: "Matches" }).getByRole("link", { name: "acme" }).click();
     await expect.poll(() => workersOf(page)).toEqual(["acme-other"]);
+    // An earlier test claimed "007" in the tenant "dev", and the selected tenant is now "acme".
     await visitor.findEvent("007");
     await page.getByText("No history for this event ID").waitFor();
     await visitor.expectNoErrorsAndClose();

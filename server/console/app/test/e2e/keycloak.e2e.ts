@@ -9,7 +9,8 @@ let provider: IdentityProvider;
 let testbed: Testbed;
 let groupId: string;
 
-// The realm has Keycloak's defaults and the manual's recipe. It also accepts each refresh token only once.
+// The realm has Keycloak's defaults and the settings from the manual. It also accepts each refresh token only once.
+// The server rechecks a session's groups with Keycloak periodically. `ageSessions` makes the last check that many minutes older.
 beforeAll(async () => {
   [keycloak, testbed] = await Promise.all([startKeycloak(), startTestbed({ postgres: true, servers: 2 })]);
   provider = await configure(`${keycloak.url}/realms/corp`, keycloak.stop);
@@ -54,7 +55,7 @@ async function signInAsNew(username: string, groups = ["shop-leads"]): Promise<{
   return { visitor, id };
 }
 
-/** Returns the status of the visitor's session on each server, asked several times at once. */
+/** Requests the visitor's session three times at once from each server, and returns the distinct HTTP statuses. */
 async function sessionStatuses(visitor: Visitor): Promise<number[]> {
   const cookie = (await visitor.context.cookies()).map((c) => `${c.name}=${c.value}`).join("; ");
   const urls = [...testbed.servers, ...testbed.servers, ...testbed.servers].map((s) => `${s.url}/console/session`);
@@ -90,6 +91,7 @@ test("a member stays signed in through checks on two servers", async () => {
   const { visitor } = await signInAsNew("bob");
   for (let round = 0; round < 3; round++) {
     await ageSessions(testbed.store, 60);
+    // Wait until a server has rechecked the session, or has ended it. Only the first outcome passes the check below.
     await expect
       .poll(async () => [await sessionStatuses(visitor), (await minutesSinceCheck("bob")) < 15])
       .toSatisfy(([statuses, checked]: [number[], boolean]) => checked || statuses.some((status) => status !== 200));
@@ -98,6 +100,7 @@ test("a member stays signed in through checks on two servers", async () => {
   await visitor.context.close();
 });
 
+// Columns: name, and the method, path and body of the admin request that changes the user at Keycloak.
 test.each([
   ["leaves the group", "DELETE", () => `/groups/${groupId}`, undefined],
   ["is disabled", "PUT", () => "", { enabled: false }],

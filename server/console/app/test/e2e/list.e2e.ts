@@ -22,7 +22,7 @@ test("selecting and opening a claim does not reload the list", async () => {
   await page.getByText("The next claim returns IN_PROGRESS").waitFor();
   await page.getByRole("dialog").getByRole("button", { name: "Close" }).click();
   await page.getByRole("dialog").waitFor({ state: "detached" });
-  await page.locator("[data-claims]").press("j");
+  await page.locator("[data-claims]").press("j"); // selects the next row
   await page.getByRole("row", { name: eventId(4), selected: true }).waitFor();
   expect(requests()).toBe(1);
   await visitor.expectNoErrorsAndClose();
@@ -36,7 +36,7 @@ test("a search finds a claim that is not loaded with one request", async () => {
   await page.keyboard.press("Enter");
   await page.getByRole("row", { name: wanted }).waitFor();
   expect(await page.locator(rowSelector).count()).toBe(1);
-  expect(requests()).toBe(2);
+  expect(requests()).toBe(2); // the first page and the search
   await visitor.expectNoErrorsAndClose();
 });
 
@@ -65,6 +65,6 @@ test("loading the next page does not scroll back to the selected row", async () 
     for (let i = 0; i < 10; i++) await new Promise(requestAnimationFrame);
     return frame.scrollTop;
   });
-  expect(top).toBeGreaterThan(1000);
+  expect(top).toBeGreaterThan(1000); // pixels; the selected row is at the top
   await visitor.expectNoErrorsAndClose();
 });

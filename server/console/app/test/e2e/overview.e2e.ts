@@ -27,7 +27,7 @@ beforeAll(async () => {
   };
   for (const eventId of ["order-1", "order-1", "order-1", "order-1", markup]) await send("inventory", eventId);
   await send("inventory", markup, 2);
-  await send("inventroy", "order-2");
+  await send("inventroy", "order-2"); // the consumer's name is mistyped on purpose
 
   const { platform, tenant: keys, activity } = testbed.api(await testbed.platformKey());
   await platform.createTenant({ name: "idle", change: change() });
@@ -65,6 +65,7 @@ test("a tenant's overview shows its traffic, a mistyped consumer and its problem
   await page.getByRole("button", { name: /^Consumer:/ }).click();
 
   const problem = row(page, "Recent problems", "Mismatch");
+  // The event ID and the worker's name are both markup, which must appear as text.
   expect(await problem.textContent()).toContain(`${markup}inventory · ${markup}`);
   await problem.getByRole("link").click();
   await page.waitForURL((url) => url.pathname.endsWith("/events") && url.searchParams.get("id") === markup);
@@ -86,8 +87,10 @@ test("the bootstrap key's first page has no error, and exports monthly usage", a
   const month = await page.getByLabel("Month", { exact: true }).inputValue();
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Export CSV" }).click()]);
   expect(download.suggestedFilename()).toBe(`warifu-usage-${month}.csv`);
+    // Columns: month, tenant, all claims, granted, duplicate, in progress, attempt ended, mismatch and four other decisions.
   const [, ...lines] = (await readFile(await download.path(), "utf8")).trimEnd().split("\r\n");
   expect(lines.map((line) => line.split(",", 12).join())).toEqual([`${month},dev,7,3,3,0,0,1,0,0,0,0`, `${month},idle,0,0,0,0,0,0,0,0,0,0`]);
+  // The previous month had no traffic.
   await page.getByLabel("Month", { exact: true }).selectOption({ index: 1 });
   await expect.poll(() => row(page, "Monthly usage", "dev").getByRole("cell").nth(1).textContent()).toBe("0");
 
@@ -98,6 +101,7 @@ test("the bootstrap key's first page has no error, and exports monthly usage", a
   await visitor.expectNoErrorsAndClose();
 });
 
+// A restore mark records that the store was restored from a backup. It is open until an operator accepts the loss of records.
 test("an open restore mark shows a banner, and the pages stay accessible with it", async () => {
   await testbed.api(bootstrapKey).platform.markRestored({ change: change() });
   const visitor = await Visitor.at(testbed);

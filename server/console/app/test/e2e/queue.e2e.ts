@@ -13,7 +13,10 @@ beforeAll(async () => {
   return () => testbed.stop();
 });
 
-/** Creates a tenant and puts the batches of events in doubt, one after another. Returns the tenant's key. */
+/**
+ * Creates a tenant and puts the batches of events in doubt, one after another: their leases expire under HOLD, so they wait
+ * for an operator. Returns the tenant's key.
+ */
 async function tenantInDoubt(tenant: string, batches: readonly (readonly string[])[]): Promise<string> {
   const api = testbed.api(await testbed.platformKey());
   await api.platform.createTenant({ name: tenant, change });
@@ -29,7 +32,7 @@ async function tenantInDoubt(tenant: string, batches: readonly (readonly string[
   return secret;
 }
 
-/** Auto-refresh is paused, so a page that does not follow a change by itself stays wrong. */
+/** Signs in with auto-refresh paused, so that only an action's own update can change the page. */
 async function withoutAutoRefresh(key: string, path: string): Promise<Visitor> {
   const visitor = await Visitor.at(testbed);
   await visitor.page.addInitScript(() => localStorage.setItem("warifu-refresh", "0"));
@@ -57,18 +60,21 @@ test("a resolved claim leaves the list at once, after each kind of action", asyn
   const { page } = visitor;
   const listed = (expected: string[]): Promise<void> => expect.poll(() => ids(page), { timeout: 20_000 }).toEqual(expected);
 
+  // From the claim's drawer.
   await page.getByLabel("Select e1").check();
   await retry(page, "e1");
   await listed(["e2", "e3", "e4", "e5"]);
   await page.getByText("4 claims", { exact: true }).waitFor();
   await page.keyboard.press("Escape");
 
+  // From a selection.
   await page.getByLabel("Select e2").check();
   await page.getByRole("button", { name: "Resolve all 1 selected…" }).click();
   await submit(page, "Resolve all");
   await listed(["e3", "e4", "e5"]);
   await page.getByRole("button", { name: "Close", exact: true }).last().click();
 
+  // From a file, whose first column is the action.
   await page.getByRole("button", { name: "Export all that match" }).waitFor();
   const download = page.waitForEvent("download");
   await page.getByRole("button", { name: "Export all that match" }).click();
@@ -80,6 +86,7 @@ test("a resolved claim leaves the list at once, after each kind of action", asyn
   await listed(["e4", "e5"]);
   await page.getByRole("button", { name: "Done" }).click();
 
+  // From the event page.
   await visitor.findEvent("e4");
   await page.getByRole("button", { name: "Allow retry…" }).click();
   await submit(page, "Allow retry");
@@ -88,17 +95,19 @@ test("a resolved claim leaves the list at once, after each kind of action", asyn
   await rows(page).first().waitFor();
   expect(await ids(page)).toEqual(["e5"]);
 
+  // From the filter.
   await page.getByRole("button", { name: "Retry all that match…" }).click();
   await submit(page, "Retry all");
   await listed([]);
   await visitor.expectNoErrorsAndClose();
 });
 
-test("the counts across tenants follow a resolved claim at once", async () => {
+test("the counts across tenants drop at once when a claim is resolved", async () => {
   await tenantInDoubt("counts", [["e1", "e2"]]);
   const visitor = await withoutAutoRefresh(await testbed.platformKey(), "overview");
   const { page } = visitor;
   const row = (table: string): Locator => page.getByRole("table", { name: table }).getByRole("row").filter({ hasText: "counts" });
+  // Each link's text is the tenant's number of claims in doubt. Two steps back in the history return to its table.
   await row("Usage by tenant").getByRole("link", { name: "2", exact: true }).click();
   await retry(page, "e1");
   await page.evaluate(() => history.go(-2));
@@ -115,6 +124,7 @@ test("the counts across tenants follow a resolved claim at once", async () => {
 
 test("claims in doubt are sorted by age across pages", async () => {
   const between = (letter: string): string[] => Array.from({ length: 400 }, (_, i) => `${letter}${String(i).padStart(3, "0")}`);
+  // The 1,202 claims fill several pages. The oldest and the newest sort last by ID, so neither is on the first page.
   const key = await tenantInDoubt("ages", [["z-oldest"], between("a"), between("b"), between("c"), ["y-newest"]]);
   const visitor = await withoutAutoRefresh(key, "in-doubt");
   const { page } = visitor;
@@ -136,7 +146,7 @@ test("claims in doubt are sorted by age across pages", async () => {
   await page.locator("[aria-sort=descending]").waitFor();
   expect((await ids(page))[0]).toBe("y-newest");
 
-  // The row does not wait for the whole queue to load again.
+  // ListClaims now never responds, so the count must drop without a reload of the list.
   await page.route("**/ListClaims", () => undefined);
   await retry(page, "y-newest");
   await page.getByText("1,201 claims").waitFor();

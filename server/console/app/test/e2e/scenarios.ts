@@ -39,6 +39,7 @@ export async function sendScenarios(testbed: Testbed, target: (scenario: Scenari
   }
 
   const decisions: Decision[] = [];
+  /** Claims the scenario's event as the numbered worker, and checks the decision. */
   const claim = async (scenario: Scenario, worker: number, want: Decision, {
     content = 1, leaseSeconds = 600n, ageDays = 0,
   } = {}) => {
@@ -62,6 +63,7 @@ export async function sendScenarios(testbed: Testbed, target: (scenario: Scenari
     return { fence, complete };
   };
 
+  // Both leases expire. "takeover" is then granted again, but the HOLD policy leaves "resolved" in doubt for an operator.
   await claim("takeover", 1, Decision.GRANTED, { leaseSeconds: 1n });
   const crashed = await claim("resolved", 1, Decision.GRANTED, { leaseSeconds: 1n });
 

@@ -5,7 +5,8 @@ import { startTestbed, Visitor, type Testbed } from "./testbed";
 let provider: IdentityProvider;
 let testbed: Testbed;
 
-// This provider issues no refresh tokens.
+// This provider issues no refresh tokens, so the server can recheck a session only by sending its browser to the provider.
+// `ageSessions` makes that check due. The provider's page has a link "I am NAME" for each person.
 beforeAll(async () => {
   provider = await startIdentityProvider({ Ann: ["devs"], Bob: ["devs"], Cat: ["devs"], Gil: [] });
   testbed = await startTestbed({ postgres: true });
@@ -35,6 +36,7 @@ test("an admin finds a person's sessions and ends them", async () => {
   await admin.screenshot("sessions");
   await page.getByLabel("Filter sessions").fill("ANN");
   await expect.poll(() => page.getByRole("button", { name: "End…" }).count()).toBe(2);
+  // Ending one of Ann's two sessions ends both, and leaves Gil's.
   await page.getByRole("button", { name: "End…" }).first().click();
   await page.getByRole("dialog").getByLabel("Reason").fill("left the company");
   await page.getByRole("button", { name: "End", exact: true }).click();

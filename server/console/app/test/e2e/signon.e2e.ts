@@ -10,13 +10,15 @@ let operator: ReturnType<Testbed["api"]>;
 /** The key that `oidc_group_keys` names. */
 let ownersKey: string;
 
-// The browser uses the first server, and the operator the second.
+// The browser uses the first server, and the operator the second. A group gets its rights from a binding to a tenant, or from
+// the API key that --oidc-group-keys maps it to.
 beforeAll(async () => {
   provider = await startIdentityProvider({ Ann: ["owners"], Bob: ["shop-devs", "shop-leads", "bank-devs"], Olga: ["ops", "shop-devs"] });
   testbed = await startTestbed({ postgres: true, servers: 2 });
   const platformKey = await testbed.platformKey();
   operator = testbed.api(platformKey, testbed.servers[1]?.url);
   ownersKey = (await operator.tenant.createKey({ tenant: "dev", scopes: ["read", "admin:tenant"], change })).key?.id ?? "";
+  // The third part of a key's secret is its ID.
   const groupKeys = `owners=${ownersKey},ops=${platformKey.split("_")[2] ?? ""}`;
   await testbed.restart([...provider.args(testbed.server.url), "--oidc-group-keys", groupKeys]);
   for (const name of ["shop", "bank"]) await operator.platform.createTenant({ name, change });
@@ -46,6 +48,7 @@ test("a group that the settings map to a key stays signed in through rotations",
   await signOn(page, visitor.base, "Ann");
   await page.getByRole("heading", { name: "Overview" }).waitFor();
   expect(page.url()).toBe(`${visitor.base}overview?tenant=dev`);
+  // Rotate the group's key twice. Ann's next change must succeed, and be audited under the newest key.
   let id = ownersKey;
   for (let i = 0; i < 2; i++)
     id = (await testbed.api().tenant.rotateKey({ id, overlap: { seconds: 0n }, change })).key?.id ?? "";
@@ -83,12 +86,14 @@ test("a platform admin binds a group, and can act as a member", async () => {
 test("a member of two teams works in two tabs, until one binding is removed", async () => {
   const visitor = await Visitor.at(testbed);
   const [shop, bank] = [visitor.page, await visitor.context.newPage()];
+  // A deep link survives the round trip to the provider.
   const deepLink = `${visitor.base}events?tenant=shop&id=a%26b%2F%C3%A9+1`;
   await signOn(shop, deepLink, "Bob");
   expect(Object.fromEntries(new URL(shop.url()).searchParams)).toEqual({ tenant: "shop", id: "a&b/é 1" });
   expect(new URL(shop.url()).pathname).toBe("/console/events");
   await shop.getByRole("link", { name: "Consumers" }).click();
 
+  // Each tab keeps its own tenant.
   await bank.goto(`${visitor.base}consumers?tenant=shop`);
   await bank.getByRole("combobox", { name: "Tenant" }).click();
   await bank.getByRole("option", { name: "bank" }).click();
@@ -99,6 +104,7 @@ test("a member of two teams works in two tabs, until one binding is removed", as
   expect((await operator.tenant.listAudit({ tenant: "shop" })).entries[0]?.actor).toBe("sso (bob@example.com)");
   await visitor.screenshot("tenant-switcher");
 
+  // Bob removes the binding that gives him access to "bank".
   await bank.goto(`${visitor.base}groups?tenant=bank`);
   await bank.getByRole("button", { name: "Unbind…" }).click();
   expect(await bank.getByRole("button", { name: "Bind a group" }).count()).toBe(0);
@@ -115,6 +121,7 @@ test("a tab does not act for the key that another tab signed in with", async () 
   const visitor = await Visitor.at(testbed);
   await visitor.signIn(testbed.server.apiKey, "consumers");
   const { secret } = await operator.tenant.createKey({ tenant: "bank", scopes: ["admin:tenant"], change });
+  // The second tab replaces the shared session. The first pauses its auto-refresh, so that it does not notice.
   const other = await visitor.context.newPage();
   await other.goto(visitor.base);
   await other.getByRole("button", { name: "Account and preferences" }).click();
@@ -125,6 +132,7 @@ test("a tab does not act for the key that another tab signed in with", async () 
   await other.getByRole("button", { name: "Sign in", exact: true }).click();
   await other.getByRole("banner").waitFor();
 
+  // The first tab still shows "dev". Its change must not reach "bank", and the tab must then show the new tenant.
   await declareConsumer(visitor.page, "meant-for-dev");
   await visitor.page.getByTitle("Tenant", { exact: true }).getByText("bank").waitFor();
   expect(await consumersOf("bank")).not.toContain("meant-for-dev");

@@ -42,6 +42,7 @@ async function startReceiver(): Promise<{ url: string; received: Map<string, Set
   return { url: server.url, received };
 }
 
+/** Adds the tenant "shop". Under its HOLD policy, an expired lease puts an event in doubt. "mail" is an idle second tenant. */
 async function addTeam(receiver: string): Promise<void> {
   const shop = {
     name: "shop",
@@ -80,6 +81,7 @@ async function rotateUnderLoad(client: Client): Promise<number> {
     const old = await readFile(site.path("shop.key"), "utf8");
     await expect.poll(() => ran).toBeGreaterThan(0);
     await site.warifu(["keys", "rotate", "--tenant", "shop", "--out", "shop.key", "--overlap", "5s", ...reason]);
+    // The balancer alternates between the two servers, so two requests check both.
     await expect.poll(async () => (await acceptsKey(old)) || (await acceptsKey(old))).toBe(false);
     const ranWithOldKey = ran;
     await expect.poll(() => ran + failures.length).toBeGreaterThan(ranWithOldKey + 100);
@@ -92,6 +94,7 @@ async function rotateUnderLoad(client: Client): Promise<number> {
   return ran;
 }
 
+/** Exports the claims in doubt, and uploads the file with an action in its first column. Only `notCharged` is retried. */
 async function resolveFromFile(page: Page): Promise<void> {
   const download = page.waitForEvent("download");
   await page.getByRole("button", { name: "Export all that match" }).click();
@@ -105,6 +108,7 @@ async function resolveFromFile(page: Page): Promise<void> {
   await page.getByText("3 resolved, 1 retried").waitFor();
 }
 
+/** Queries Prometheus. The job "warifu" scrapes the servers, and "team-NAME" scrapes one tenant's metrics. */
 async function valueByJob(expression: string): Promise<Record<string, number>> {
   const samples = await site.query(`sum by (job) (${expression})`);
   return Object.fromEntries(samples.map((s) => [s.labels["job"] ?? "", s.value]));
@@ -118,6 +122,7 @@ test("a new team rotates its key, learns of its claims in doubt and resolves the
   onTestFinished(() => client.close());
   const ran = await rotateUnderLoad(client);
 
+  // Four leases expire. Only the shop's webhook and metrics may report them.
   const inDoubt = [...charged, notCharged];
   for (const id of inDoubt) await client.claim({ consumer: "payments", id }, { leaseMs: 1000 });
   await expect.poll(() => receiver.received).toEqual(new Map([["/shop", new Set(inDoubt)]]));
@@ -126,6 +131,7 @@ test("a new team rotates its key, learns of its claims in doubt and resolves the
     .poll(() => valueByJob('warifu_consumer_claims_total{decision="granted"}'))
     .toEqual({ "team-shop": ran + inDoubt.length, "team-mail": 0 });
 
+  // The on-call engineer resolves them in the console.
   const browser = await launchBrowser();
   onTestFinished(() => browser.close());
   const visitor = await Visitor.in(browser, `${site.url}/console/`);
@@ -133,6 +139,7 @@ test("a new team rotates its key, learns of its claims in doubt and resolves the
   await resolveFromFile(visitor.page);
   await visitor.expectNoErrorsAndClose();
 
+  // Only the event that was not charged runs again. Each resolution is audited, and no alert has paged.
   const redelivered = await Promise.all(inDoubt.map((id) => client.do({ consumer: "payments", id }, () => ({ body: "paid" }))));
   expect(redelivered.map((result) => result.decision)).toEqual(["DUPLICATE", "DUPLICATE", "DUPLICATE", "GRANTED"]);
   const audit = await site.warifu(["audit", "list", "--tenant", "shop"]);

@@ -10,7 +10,8 @@ const change = (expectedVersion = 0n) => ({ reason: "a test", changeId: crypto.r
 
 let testbed: Testbed;
 
-// Thirty tenants: "search" is over its quota, "payments" has two claims in doubt, and "legacy" is deleted.
+// Thirty tenants, including the server's own "dev". "search" is over its quota, "payments" has two claims in doubt (expired
+// leases that wait for an operator), and "legacy" is deleted.
 beforeAll(async () => {
   testbed = await startTestbed();
   const { platform, tenant: admin, activity } = testbed.api(await testbed.platformKey());
@@ -22,6 +23,7 @@ beforeAll(async () => {
       claims.batchClaim({
         items: Array.from({ length: count }, () => ({ consumer: "orders", eventId: crypto.randomUUID(), attemptId: crypto.randomUUID(), ...rest })),
       });
+    // "payments" sends 1 claim, "search" 2 and "legacy" 3. "search" is then at its quota, so its next 40 are refused.
     await send(i + 1);
     if (tenant === "search") await send(40);
     if (tenant === "payments") {
@@ -55,15 +57,17 @@ test("the platform home leads to each tenant that needs attention, without a req
   expect(legend).not.toContain("Failed");
   expect(await row(page, "Usage by tenant", "search").textContent()).toContain("Retained events 100%");
   await row(page, "Monthly usage", "legacy").getByText("Deleted").waitFor();
-  expect(requests.size).toBeLessThan(15);
+  expect(requests.size).toBeLessThan(15); // half the number of tenants
   await page.setViewportSize({ width: 1280, height: 2400 });
   await visitor.screenshot("platform-home-tenants");
 
   const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Export CSV" }).click()]);
   const csv = await readFile(await download.path(), "utf8");
+  // Columns after the tenant: all claims, granted, 8 other decisions, over quota, peak bytes, tenant ID and deleted.
   expect(csv).toMatch(/,search,42,2,(0,){8}40,[1-9]\d+,\d+,false\r/);
   expect(csv).toMatch(/,legacy,3,3,(0,){9}[1-9]\d+,\d+,true\r/);
 
+  // Columns: the table, the row's tenant, the link's text and the page that it opens.
   for (const [table, tenant, link, path] of [
     ["Usage by tenant", "search", "search", "usage"],
     ["Usage by tenant", "payments", "2", "in-doubt"],
@@ -82,7 +86,7 @@ test("findings, claims in doubt and usage cover all tenants until one is selecte
   await visitor.signIn(await testbed.platformKey(), "in-doubt");
   const links = page.getByRole("table", { name: "Tenants with claims in doubt" }).getByRole("link");
   await links.first().waitFor();
-  expect(await links.allTextContents()).toEqual(["payments", "2"]);
+  expect(await links.allTextContents()).toEqual(["payments", "2"]); // the tenant and its number of claims in doubt
 
   await expectAccessible(visitor, "findings", "tenants");
   await row(page, "Findings", "payments").getByRole("button", { name: "Assign…" }).click();

@@ -18,6 +18,7 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
   });
   onTestFinished(() => receiver.close());
   const { claims, tenant } = testbed.api();
+  // The lease expires under the HOLD policy, which puts the claim in doubt. That is the one event that the webhook reports.
   await tenant.putConsumer({ name: "pay", policy: { onLeaseLoss: OnLeaseLoss.HOLD }, change: { reason: "a test" } });
   await claims.claim({ consumer: "pay", eventId: "order-1", attemptId: crypto.randomUUID(), lease: { seconds: 1n } });
 
@@ -32,14 +33,14 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
     await page.getByRole("button", { name: "Delete…" }).waitFor();
     return page.getByText(text).isVisible();
   };
-  const patience = { timeout: 30_000, interval: 1000 };
+  const pollOptions = { timeout: 30_000, interval: 1000 };
   await visitor.signIn(testbed.server.apiKey, "webhook");
   await page.getByRole("button", { name: "Add a webhook" }).click();
   await page.getByLabel("URL").fill(`${receiver.url}/hook`);
   await submit("Save");
   await page.getByRole("button", { name: "Done" }).click();
 
-  await expect.poll(showsAfterReload("Deliveries have been paused since"), patience).toBe(true);
+  await expect.poll(showsAfterReload("Deliveries have been paused since"), pollOptions).toBe(true);
   await page.getByText("1 pending").waitFor();
   expect(await page.getByText("have been failing").count()).toBe(0);
   await visitor.screenshot("webhook-paused");
@@ -48,7 +49,7 @@ test("a team sees that 410 has paused its webhook, and resumes it", async ({ onT
   await page.getByRole("button", { name: "Resume…" }).click();
   await submit("Resume");
   await page.getByText("Deliveries have been paused since").waitFor({ state: "detached" });
-  await expect.poll(showsAfterReload("Last delivered at"), patience).toBe(true);
+  await expect.poll(showsAfterReload("Last delivered at"), pollOptions).toBe(true);
   expect(responses).toEqual([410, 200]);
   await visitor.expectNoErrorsAndClose();
 });
