@@ -6,9 +6,11 @@ import { type Entry, type Ledger, newLedger, type Payload } from "./ledger.js";
 // Each helper adds to a ledger about the event "e". Times are in seconds, and "a" and "b" are workers.
 type LedgerEdit = (ledger: Ledger) => void;
 
+/** A handler starts with this fencing token, and then logs `kinds`. */
 const run = (process: string, fence: string, second: number, ...kinds: Entry["kind"][]): LedgerEdit => (ledger) => {
   for (const kind of ["start", ...kinds] as const) ledger.entries.push({ at: second * 1000, process, kind, id: "e", fence });
 };
+/** A fault of one worker. It excuses nothing if it is `survivable`. */
 const outage = (from: number, to: number, host = "a", survivable = false): LedgerEdit => (ledger) => {
   ledger.faults.push({ from: from * 1000, to: to * 1000, host, name: "fault", survivable });
 };
@@ -27,6 +29,8 @@ const earlierEventFinishesLast: LedgerEdit = (ledger) => {
 };
 const [firstRun, secondRun] = [run("a", "1", 100, "effect", "succeeded"), run("b", "2", 150, "effect", "succeeded")];
 
+// Under the policy "regrant", an expired lease allows another run. Under "hold", it puts the event in doubt for an operator.
+// The rule "no needless person" forbids a dead letter or an event in doubt that no failure or fault explains.
 // Columns: name, the consumer's lease policy, the ledger, and the violated rules. A judge that allows too much would let every
 // soak run pass.
 test.each<[string, Payload["consumer"], LedgerEdit[], string[]]>([

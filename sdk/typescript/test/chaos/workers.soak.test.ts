@@ -32,6 +32,8 @@ function randomSequence(offset: number): () => number {
   return () => (values[n++ % values.length] ?? 0) / 1e6;
 }
 
+// The ledger records every event, run and fault. `judge` checks it for lost or repeated effects, order, progress and shutdowns.
+// The consumer "regrant" runs an event again after an expired lease, and "hold" leaves it in doubt for an operator.
 const ledger = newLedger();
 const queues = { hold: new Queue(ledger), regrant: new Queue(ledger) };
 
@@ -72,6 +74,7 @@ class Worker {
   }
 }
 
+/** Sends random events: 30% have an order key, 2% fail, about 2% are slow, and about 20% are delivered twice. */
 async function produce(untilMs: number): Promise<void> {
   const random = randomSequence(0);
   const toRedeliver: Payload[] = [];
@@ -89,6 +92,7 @@ async function produce(untilMs: number): Promise<void> {
   }
 }
 
+/** Applies a fault and records its time span. A `survivable` fault excuses no repeated effect. */
 async function recordFault(name: string, host: string | undefined, survivable: boolean, apply: () => unknown): Promise<void> {
   const from = Date.now();
   await apply();

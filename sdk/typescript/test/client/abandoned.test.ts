@@ -13,6 +13,7 @@ import { runTimersUntil, event, failTimes, grantOf, leaseMs, serverError, Harnes
 beforeEach(() => { vi.useFakeTimers(); });
 afterEach(() => { vi.useRealTimers(); });
 
+/** Under the HOLD policy, an expired lease puts an event in doubt, so a lease that is not released would block the event. */
 function setupHold(tries = 1): Harness {
   const harness = new Harness({ retry: { tries } });
   harness.server.consumer("billing", { hold: true });
@@ -56,7 +57,7 @@ test("events whose grants were lost are released together once the server is bac
   const sent = harness.reconciles;
   await vi.advanceTimersByTimeAsync(3_600_000);
   expect(harness.reconciles).toBe(sent);
-  expect(sent - failed).toBeLessThan(12);
+  expect(sent - failed).toBeLessThan(12); // fewer requests than the 20 events
   await runTimersUntil(harness.client.close());
 });
 
@@ -148,6 +149,7 @@ test("a delayed try of a released attempt is released", async () => {
   await runTimersUntil(harness.client.close());
 });
 
+/** While the server is unavailable, this client runs handlers unprotected: without a grant. */
 async function setupFailOpen(): Promise<Harness> {
   const harness = new Harness({ retry: { tries: 1 } });
   harness.server.consumer("billing", { onUnavailable: "FAIL_OPEN" });
@@ -180,6 +182,7 @@ test("an unprotected run is recorded after an abandoned attempt", async () => {
 test("abandoned attempts do not count toward the attempt cap, or hide an expired lease", async () => {
   const harness = new Harness({ retry: { tries: 1 } });
   harness.server.consumer("billing", { attemptsMax: 3 });
+  // Each round abandons three attempts, and then lets one real lease expire. Only the three real ones reach the cap.
   for (const takeover of ["RELEASED", "LEASE_LAPSED", "LEASE_LAPSED"]) {
     for (let i = 0; i < 3; i++) {
       await loseClaimResponse(harness);
@@ -192,6 +195,7 @@ test("abandoned attempts do not count toward the attempt cap, or hide an expired
   await runTimersUntil(harness.client.close());
 });
 
+// An older server rejects the Reconcile request that abandons an attempt.
 test.each([[1000, 0], [1000, 1000], [2 * leaseMs, 0]])("on an older server, a lost claim does not block redeliveries after %i ms that wait %i ms", async (ms, waitMs) => {
   const harness = setupHold();
   failReconcile(harness, olderServerError);
@@ -225,6 +229,7 @@ test("on an older server, a lost takeover is not released, so the next handler l
   await runTimersUntil(harness.client.close());
 });
 
+// In the background case, the release fails 70 times, so it succeeds only after many resends.
 test.each(["background", "redelivery", "close"])("a failed release is resent: %s", async (when) => {
   const harness = setupHold();
   await failRelease(harness, {}, when === "background" ? 70 : 1);

@@ -66,6 +66,7 @@ test.each(Object.entries(entryPoints))("the signal of %s reports a lost lease wi
     seen.push(signal.aborted, signal.reason);
     return new Response();
   });
+  // The signal is live after 10 s, and aborted after 35 s.
   expect(seen).toMatchObject([false, true, { kind: "LEASE_LOST", reason: "BLOCKED" }]);
 });
 
@@ -76,6 +77,7 @@ test("throwIfAborted and fetch stop a handler that really blocks", async () => {
   const checks: ((signal: AbortSignal) => unknown)[] = [(s) => s.throwIfAborted(), (signal) => fetch(server.url, { signal })];
   for (const check of checks) {
     const { grant } = (await client.claim({ ...event, id: crypto.randomUUID() })) as { grant: ProtectedGrant };
+    // The lease is shortened to 200 ms, and the thread then blocks for that long.
     await using lease = client.hold({ ...grant, leaseUntilMs: grant.leaseUntilMs - 29_800 });
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
     await expect(new Promise((resolve) => resolve(check(lease.signal)))).rejects.toMatchObject({ kind: "LEASE_LOST" });

@@ -31,6 +31,7 @@ function rejectionOf(work: Promise<unknown>): Promise<unknown> {
 }
 
 describe("a handler's error releases the claim only if it is marked retryable", () => {
+  // Columns: name, what the handler throws, the event's state afterwards, and whether the caller's error is retryable.
   test.each([
     ["a plain error", () => handlerError, "IN_PROGRESS", false],
     ["retryable", () => retryable(handlerError), "RELEASED", true],
@@ -127,6 +128,7 @@ describe("handlers", () => {
   test.each(["IN_PROGRESS", "MISMATCH", "TOO_OLD", "IN_DOUBT"] as const)("do not run after the decision %s", async (decision) => {
     const harness = new Harness();
     const digests = (n: number) => [{ scheme: "raw/v1", value: new Uint8Array([n]) }];
+    // Under the HOLD policy, an expired lease gives IN_DOUBT.
     harness.server.consumer("billing", { hold: true });
     await harness.client.claim({ ...event("e"), digests: digests(1) });
     if (decision === "IN_DOUBT") await vi.advanceTimersByTimeAsync(leaseMs);
@@ -200,6 +202,7 @@ describe("leases", () => {
   test("heartbeats start after a third of the lease, and stop with the handler", async () => {
     const harness = new Harness();
     const working = harness.client.do(event("e"), sleepingHandler(2 * leaseMs));
+    // Jitter puts the first heartbeat between 0.8 and 1.2 times that third.
     await vi.advanceTimersByTimeAsync((leaseMs / 3) * 0.8 - 50);
     expect(harness.requestCount("Extend")).toBe(0);
     await vi.advanceTimersByTimeAsync((leaseMs / 3) * 0.4 + 100);
@@ -212,6 +215,7 @@ describe("leases", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
+  // The lease is 30 s. Columns: name, the fault, and the time by which the handler's signal must abort.
   test.each([
     [
       "the server reports it as stale", (harness: Harness) => { harness.server.resolveRetry("billing", "e"); },
@@ -238,7 +242,7 @@ describe("leases", () => {
     // The handler rethrew it, so it counts as a handler error.
     expect(dispositionOf(error, 0)).toEqual({ kind: "NACK", delayMs: 1000 });
     expect(lostAfter).toBeLessThanOrEqual(lostWithinMs + 60);
-    expect(lostAfter).toBeGreaterThan(7000);
+    expect(lostAfter).toBeGreaterThan(7000); // the first heartbeat is sent after 8 s at the earliest
     harness.beforeRequest = () => undefined;
     await runTimersUntil(harness.client.close());
     expect(vi.getTimerCount()).toBe(0);
@@ -353,6 +357,8 @@ describe("completions", () => {
     );
   });
 
+  // Columns: name, the error of the later tries, the final error's kind, and whether its outcome is unknown.
+  // `applied` means that the handler has run.
   test.each([
     ["then unavailable", () => unavailable(true), "UNAVAILABLE", true],
     ["then denied", () => serverError(Reason.PERMISSION_DENIED, { notApplied: true }), "PERMISSION_DENIED", true],
@@ -375,6 +381,7 @@ describe("completions", () => {
 
   test("a completion is resent after a response for the wrong event", async () => {
     const harness = new Harness();
+    // `failOnce` serves as a counter here, so that only the first response is changed.
     const failOnce = failTimes(1, internal);
     harness.editReply = (reply, name) => {
       if (name !== "BatchComplete") return;
@@ -407,12 +414,13 @@ describe("completions", () => {
     for (const call of [harness.client.extend(grant), harness.client.release(grant), harness.client.claim(event("f"))]) {
       expect(await errorFrom(call)).toMatchObject({ kind: "INTERNAL" });
     }
-    expect(harness.requests.length).toBe(1 + 3);
+    expect(harness.requests.length).toBe(1 + 3); // the first claim, and one request for each call
     await harness.client.close();
   });
 
   test("the delay between completion rounds is at least half its bound, and ends before the deadline", () => {
-    // The arguments are the round, the jitter, the server's retry delay and the time left.
+    // The arguments are the round, the jitter, the server's retry delay and the time left. The bound doubles from 2 s to 8 s,
+    // but is at most half of the time left, and at least 1 s. Without jitter, the delay is half of the bound.
     expect([0, 1, 2, 3, 99].map((round) => nextRoundDelay(round, 0, 0, 60_000))).toEqual([1000, 2000, 4000, 4000, 4000]);
     expect(nextRoundDelay(0, 0.999, 0, 60_000)).toBeCloseTo(2000, -1);
     expect(nextRoundDelay(5, 0, 0, 3000)).toBe(750);

@@ -30,6 +30,7 @@ beforeAll(async () => {
 test.concurrent.each(transports)("%s retries on a new connection when its open ones freeze", async (id, options) => {
   using balancer = await balance(server.url);
   await using client = createClient({ ...common, ...options(balancer.url) });
+  // This opens several connections, which all freeze.
   await Promise.all(Array.from({ length: 8 }, () => client.lookup("frozen", id)));
   balancer.freeze();
   expect(await client.lookup("frozen", id)).toMatchObject({ state: "ABSENT" });
@@ -46,12 +47,13 @@ test.concurrent.each(transports.filter(([id]) => id !== "fetch"))("%s hedges a r
   balancer.freeze();
   const frozenConnections = balancer.accepted();
   expect(await client.extend(grant)).toMatchObject({ fence: grant.fence });
-  expect(balancer.hung()).toBe(1);
+  expect(balancer.hung()).toBe(1); // only the first request went to a frozen connection
   if (id === "HTTP/2") return; // its only connection has lost data
   // On a slow path, new handshakes would make every later call slower still.
   balancer.thaw();
   await client.lookup("frozen", id);
   await client.lookup("frozen", id); // a hedge that lost has ended by now
+  // The last call used one of the connections from before the freeze.
   expect(balancer.latest()).toBeLessThanOrEqual(frozenConnections);
 });
 

@@ -49,6 +49,7 @@ test("events recorded in observe mode replay for an enforcing client", async () 
   await expect(runTimersUntil(client.do(event("failed"), () => Promise.reject(new RangeError())))).rejects.toThrow(RangeError);
   await runTimersUntil(client.do(event("rejected"), () => Promise.reject(reject())));
   await runTimersUntil(flushReports(client, 3_600_000));
+  // "a", "large" and "rejected" are recorded. A handler that fails is not reported.
   expectStats({ recorded: 3, duplicates: 1, mismatches: 1 });
   expect(server.lookup("c", "failed").state).toBe("ABSENT");
   expect(await replayed(server.client(), event("a"))).toMatchObject({ body: "first" });
@@ -63,6 +64,7 @@ test("bad input fails no handler, and is logged once", async () => {
   await run(event("bad result"), { contentType: "\n" });
   expect(await runTimersUntil(doJSON(client, event("bad JSON"), () => 1n))).toMatchObject({ is: "VALUE", value: 1n });
   await runTimersUntil(flushReports(client, 3_600_000));
+  // The 7 unusable inputs are 5 events and 2 results. The events of those 2 results are still recorded.
   expectStats({ recorded: 2, tooOld: 1, unusable: 7 });
   expect(warn.mock.calls.filter(([text]) => text.includes("unusable"))).toHaveLength(1);
 });
@@ -87,16 +89,18 @@ test.each([
   await run(event("prompt")); // the last of those reports may have needed a retry, and so counted as slow
   await vi.advanceTimersByTimeAsync(10);
   server.slow(1, 50);
+  // Once the server is healthy, `do` waits for its report again.
   expect(await run(event("after"))).toBe(50);
 });
 
 test("reports are bounded, and a closed client still runs the handler", async () => {
   const { client, run, expectStats } = setup({}, { apiKey: "wrong", closeTimeoutMs: 1 });
   for (let i = 0; i < 130; i++) await run(event(String(i)), { body: new Uint8Array(512 << 10) });
+  // The queue's 64 MiB hold 127 reports of just over 512 KiB.
   expectStats({ waiting: 127, dropped: 3 });
   await runTimersUntil(client.close());
   await run(event("closed"));
-  expectStats({ dropped: 131 });
+  expectStats({ dropped: 131 }); // all 130, and the run after close
 });
 
 test("close flushes the reports", async () => {
@@ -109,6 +113,7 @@ test("close flushes the reports", async () => {
   expect(server.lookup("c", "a").state).toBe("COMPLETED");
 });
 
+// The journal is the client's local log of runs that the server has not recorded yet.
 test("the journal keeps a report until it is delivered, by this client or the next", async () => {
   const entries = new Map<number, Uint8Array>();
   const journal: Journal = {

@@ -34,6 +34,7 @@ test("an infinite timeout is capped at the longest timer, instead of firing imme
   await other.close();
   expect(timeouts).toEqual([2 ** 31 - 1]);
 
+  // The handler runs unprotected during the outage. With no timeout, close waits until it can report that run.
   fake.down();
   await client.do({ consumer: "billing", id: "e" }, () => undefined);
   let closed = false;

@@ -2,7 +2,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { type Handler, type LookupResult, type Recovery, retryable } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 
-// Recovery resolves an in-doubt event with a lookup function that checks whether its effect happened.
+// Under the HOLD policy, an expired lease puts an event in doubt. Recovery resolves it with a lookup function that checks
+// whether its effect happened, once `delayMs` has passed since the expiry.
 const event = { consumer: "pay", id: "a" };
 const notFound = (): LookupResult => ({ found: false });
 
@@ -65,6 +66,7 @@ test("a recovery never fails open", async () => {
   expect(charge).not.toHaveBeenCalled();
 });
 
+// Recovery needs a HOLD policy, which the consumer "undeclared" lacks.
 test.each([["undeclared", 0], ["pay", NaN], ["pay", -1]])("consumer %s with delay %d is invalid", async (consumer, delayMs) => {
   const { client } = await setupInDoubt();
   await expect(

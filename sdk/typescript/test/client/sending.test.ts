@@ -69,7 +69,7 @@ describe("batches", () => {
     expect(batchSizes(harness)).toEqual([4, 4, 4]);
     const body = new Uint8Array(250 << 10);
     await Promise.all(Array.from({ length: 5 }, (_, n) => harness.client.record(event(`l${n}`), { body })));
-    expect(batchSizes(harness).slice(3)).toEqual([3, 2]);
+    expect(batchSizes(harness).slice(3)).toEqual([3, 2]); // a batch of just under 1 MiB holds three bodies of 250 KiB
     await harness.client.close();
   });
 
@@ -110,6 +110,7 @@ describe("batches", () => {
       harness.client.extend(grant, { leaseMs: 60_000.7 }),
       harness.client.complete(grant, { body: "done" }),
     ]);
+    // These are the invalid fields of the first 11 calls. The last three calls are valid.
     const fields = ["fence", "fence", "fence", "event_id", "completion.result", "completion.metadata", "digests.value"]
       .concat("completion.result", "completion.result", "event_time", "lease");
     expect(outcomes.slice(0, 11)).toEqual(fields.map((field) => errorWith({ kind: "INVALID", field, notApplied: true })));
@@ -136,6 +137,7 @@ describe("batches", () => {
     await harness.client.close();
   });
 
+  // `mine` means that the caller chose the attempt ID. `notApplied` means that the error rules out any change on the server.
   test.each([
     { name: "queued", sent: false, mine: false, notApplied: true, state: "ABSENT" },
     { name: "sent", sent: true, mine: false, notApplied: false, state: "RELEASED" },
@@ -205,6 +207,7 @@ describe("batches", () => {
   });
 });
 
+// The argument of `unavailable` is notApplied: true if the request certainly changed nothing, and false if that is unknown.
 describe("resends", () => {
   test("a claim whose response is lost is resent with the same attempt ID", async () => {
     const harness = new Harness();
@@ -350,7 +353,7 @@ describe("resends", () => {
     const harness = new Harness({ batching: { itemsMax: 1, senders: 64 }, failurePolicy: "FAIL_CLOSED" });
     harness.beforeRequest = () => { throw unavailable(true); };
     await runTimersUntil(Promise.all(Array.from({ length: 40 }, (_, n) => errorFrom(harness.client.claim(event(String(n)))))));
-    expect(harness.requestCount("BatchClaim")).toBe(50);
+    expect(harness.requestCount("BatchClaim")).toBe(50); // 40 first tries and 10 resends
     await harness.client.close();
   });
 
@@ -409,6 +412,7 @@ describe("unbatched claims", () => {
     harness.editReply = (reply) => // an unbatched response
       Object.assign((reply as pb.ClaimResponse).grant!, { waited, leaseRemaining: { seconds: 30n, nanos: 0 } });
     const grant = await harness.claimGrant("e", { waitMs: 10_000 });
+    // The deadline is the reported wait of 7 s plus the lease of 30 s. Each call really takes 8 s.
     expect(grant.leaseUntilMs - sentAt).toBeCloseTo(37_000, -1);
     for (const [seconds, creditedMs] of [[3600n, 8000], [-5n, 0]] as const) {
       waited = { seconds, nanos: 0 };
@@ -436,6 +440,7 @@ describe("unbatched claims", () => {
       expect(error).toMatchObject({ kind: "UNAVAILABLE", outcomeUnknown: true });
       await runTimersUntil(harness.client.close());
       expect(harness.state("e")).toBe(state);
+      // An older server rejects Reconcile, so the client finds its grant with a second claim, and then releases it.
       expect(harness.claims).toHaveLength(older ? 2 : 1);
       if (!older) return;
       // The claim that finds the grant runs no handler.
@@ -456,9 +461,11 @@ describe("unbatched claims", () => {
     };
     const all = await Promise.all(bodies.map((_, n) => harness.client.claim(event(String(n)))));
     expect(all.map((c) => c.decision === "DUPLICATE" && [c.stored.omitted, c.stored.body[0]])).toEqual([["NONE", 1], ["NONE", 2], ["NONE", 3]]);
+    // If the fetch fails, the duplicate is returned without its body.
     harness.beforeRequest = (r) => { if (r.name === "Claim") throw serverError(Reason.PERMISSION_DENIED, { notApplied: true }); };
     expect(await harness.client.claim(event("0"))).toMatchObject({ decision: "DUPLICATE", stored: { omitted: "BATCH_BUDGET" } });
     expect(harness.warnings).toEqual(["warifu: cannot fetch a stored result"]);
+    // If the record has disappeared in the meantime, the fetch's grant is returned.
     harness.beforeRequest = (r) => { if (r.name === "Claim") harness.server.forget("billing", "0"); };
     expect(await harness.client.claim(event("0"))).toMatchObject({ decision: "GRANTED" });
     await harness.client.close();

@@ -1,4 +1,7 @@
-/** A lease of less than three timeouts could expire while a request waits for a frozen server. */
+/**
+ * A lease of less than three timeouts could expire while a request waits for a frozen server. The client therefore hedges
+ * its renewals: it sends another request while the first is still in flight.
+ */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createClient } from "../../src/index.js";
@@ -8,6 +11,7 @@ import { Harness, runTimersUntil, event, leaseMs, flushPending, errorFrom } from
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
+/** Makes the first `requests` calls of this method hang. */
 function freezeFirst(harness: Harness, name: string, requests: number): void {
   harness.beforeRequest = (r) => (r.name === name && harness.requestCount(name) <= requests ? r.hang() : undefined);
 }
@@ -49,6 +53,7 @@ test("a short lease does not queue behind long leases", async () => {
   await runTimersUntil(harness.client.close());
 });
 
+// A try times out after 5 s. The default lease is not hedged, and a short one is hedged every 500 ms.
 test.each([[leaseMs, 1], [10_000, 10]])("one try to renew a lease of %d ms sends %d requests", async (ms, requests) => {
   const harness = new Harness({ retry: { tries: 1 } });
   const grant = await harness.claimGrant("e", { leaseMs: ms });

@@ -104,6 +104,7 @@ test("no call fails when streams reach their connection age", async () => {
   await client.close();
 });
 
+// Columns: name, the client's options, the proxy's settings, and the number of upgrade attempts, which each log a warning.
 test.each<[string, ClientOptions, Partial<Awaited<ReturnType<typeof tapStreams>>>, number]>([
   ["the program supplies fetch", { fetch: (...request) => fetch(...request) }, {}, 0],
   ["a proxy removes the offer", {}, { removedHeader: "warifu-stream" }, 0],
@@ -115,6 +116,7 @@ test.each<[string, ClientOptions, Partial<Awaited<ReturnType<typeof tapStreams>>
   let runs = 0;
   await waitUntil(() => run().then(() => ++runs >= 20 && warn.mock.calls.length >= upgrades), 0);
   for (const last = runs + 10; runs < last; runs++) await run();
+  // Each run sends three batches: a claim, a completion and the duplicate's claim.
   expect([tap.batches, tap.upgrades, warn.mock.calls.length]).toEqual([3 * runs, upgrades, upgrades]);
 });
 
@@ -122,6 +124,6 @@ test("calls stay on HTTP if the server's streams are off", async () => {
   await using server = await startDev({ args: ["--streams=false"] });
   const { tap, client, run } = await setUp({}, server);
   for (let n = 0; n < 20; n++) await run();
-  expect([tap.batches, tap.upgrades]).toEqual([60, 0]);
+  expect([tap.batches, tap.upgrades]).toEqual([60, 0]); // three batches for each of the 20 runs
   await client.close();
 });

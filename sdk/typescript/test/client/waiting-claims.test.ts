@@ -2,6 +2,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { createMemoryServer } from "../../src/testing.js";
 
+// Two long-polling claims time out together, which could look like an outage and let the events run without a grant.
 // The retry of the first claim waits again, so no response shows that the server is healthy.
 test("waiting claims on one dead connection do not fail open", async () => {
   vi.useFakeTimers();

@@ -20,6 +20,7 @@ test.each([true, false])(
       throw retryable("cancelled");
     });
     env.broker.expires = false;
+    // One hung message precedes every ninth of the 180 healthy ones, which makes 20.
     env.broker.send(numberedIds("e", 180).flatMap((id, i) => (i % 9 === 0 ? [`hung${id}`, id] : [id])));
     const { consumer } = env.start({ handlerTimeoutMs: 1000, maxAttempts: 2 });
     await advanceSeconds(10);
@@ -30,6 +31,7 @@ test.each([true, false])(
   },
 );
 
+// Columns: name, the error that the handler throws after its timeout, and the number of runs.
 test.each([
   ["returns", undefined, 1],
   ["rejects", reject(), 1],
@@ -46,7 +48,7 @@ test.each([
   await advanceSeconds(120);
   expect(reasons).toHaveLength(runs);
   expect(reasons[0]).toBeInstanceOf(HandlerTimeoutError);
-  env.expectDeliveredAckedReleased(1, 1, 0, ...handlerFailedReasons(runs - 1));
+  env.expectDeliveredAckedReleased(1, 1, 0, ...handlerFailedReasons(runs - 1)); // two failures end in a dead letter
   expect(consumer.stats().abandoned).toBe(0);
 });
 
@@ -89,7 +91,7 @@ test("a wrapped handler from another copy of the package times out and reports o
   expect(env.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["hung"]);
 });
 
-test("the timeout bounds an inbox's wait for a connection", async () => {
+test("a timeout in an inbox's wait for a connection pauses the loop, and counts no failure", async () => {
   const env = setupConsumer();
   const connect = vi.fn(hang);
   const handler = withInbox(createInbox({ redeliveryWindowMs: 3_600_000 }), { connect }, () => undefined);
@@ -129,12 +131,13 @@ test("a logger that throws in the watchdog stops the loop cleanly", async () => 
 
 test.each([false, true])("log lines name the event (hidden: %s)", async (hideEventIds) => {
   const env = setupConsumer(failingHandler(""));
+  // Under HOLD, the expired lease puts "secret-parked" in doubt, so the loop moves it to the parking queue.
   env.server.consumer("orders", { hold: true });
   await env.claimElsewhere("secret-parked");
   await advanceSeconds(60);
   env.broker.send(["secret-poison", "secret-parked"], { key: "k" });
   env.start({ hideEventIds, maxAttempts: 5 });
   await advanceSeconds(60);
-  const lines = 4 + 1 + 1; // failures, dead letter, parking
+  const lines = 4 + 1 + 1; // 4 retries and 1 dead letter for "secret-poison", and 1 parking for "secret-parked"
   expect([env.logCount('"position":"at-k"'), env.logCount("secret")]).toEqual([lines, hideEventIds ? 0 : lines]);
 });

@@ -14,6 +14,7 @@ test("restarts do not prolong the wait for a last try if a full store has droppe
     const result = await run(...args);
     return result.decision === "DUPLICATE" ? { ...result, stored: { ...result.stored, body: new Uint8Array() } } : result;
   });
+  // The message is a redelivery, and its copy has too little header space to be parked (moved to a retry queue).
   Object.assign(env.broker, { headerRoom: 25, limit: 100, firstCount: 2, settings: { warnings: [], topic: "orders" } });
   env.broker.send(["a"]);
   // Each worker runs for 3 minutes, so only the fourth passes the 10-minute period.

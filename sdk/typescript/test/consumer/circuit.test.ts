@@ -24,6 +24,7 @@ test.each([
   await advanceSeconds(seconds + 61);
   env.expectEffects(numberedIds("e", events));
   env.expectDeadLetters([]);
+  // A paused loop only probes, so the failures grow with the outage's length and not with the number of events.
   expect(consumer.stats().failures).toBeLessThan(40 + seconds * 2.1);
   expect(consumer.stats()).toMatchObject({ inFlight: 0, paused: 0, waiting: 0 });
   if (events >= 30) expect(env.logCount("paused until")).toBe(1);
@@ -35,6 +36,7 @@ test("late successes do not hide an outage", async () => {
   env.broker.send([...numberedIds("slow", 12), "a", "b", "c"]);
   env.start();
   await advanceSeconds(180);
+  // The 12 slow messages succeed. The 3 that fail are still held, and are not dead-lettered.
   env.expectDeliveredAckedReleased(15, 12, 0);
 });
 

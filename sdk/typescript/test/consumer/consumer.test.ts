@@ -100,11 +100,13 @@ test("concurrency bounds handlers of the source and the parking destination toge
   env.broker.queues.parking.push(env.broker.queues.source.pop()!);
   env.start({ concurrency: 3 });
   await advanceSeconds(1);
+  // The source delivers 3 messages, and the parking destination (the retry queue) 1. Only 3 handlers run at once.
   env.expectDeliveredAckedReleased(4, 0, 0);
   await advanceSeconds(10);
   expect(env.effects).toHaveLength(3);
 });
 
+// Columns: name, the function that marks the error, and the number of runs.
 test.each([
   ["retryable", retryable, 3],
   ["plain", (error: Error) => error, 3],
@@ -128,6 +130,7 @@ test.each([
 test("an in-doubt event is parked, and resumes once it is resolved", async () => {
   const topics = new Set<string>();
   const env = setupConsumer(({ topic }) => topics.add(topic));
+  // Under HOLD, an expired lease puts an event in doubt until an operator resolves it.
   env.server.consumer("orders", { hold: true });
   await env.claimElsewhere("done");
   await env.claimElsewhere("retry");
@@ -136,6 +139,7 @@ test("an in-doubt event is parked, and resumes once it is resolved", async () =>
   const { consumer } = env.start({ concurrency: 1 });
   await advanceSeconds(150);
   expect(env.effects).toEqual(["other"]);
+  // There are 3 originals. Each of the 2 parked copies is redelivered once a minute, so at most 3 times in 150 s.
   expect(env.broker.counts.delivered).toBeLessThanOrEqual(3 + 2 * 3);
   env.server.resolveDone("orders", "done");
   env.server.resolveRetry("orders", "retry");
@@ -147,9 +151,11 @@ test("an in-doubt event is parked, and resumes once it is resolved", async () =>
 test("bad messages are dead-lettered with the reason", async () => {
   const env = setupConsumer();
   const offsets: Record<string, number> = { old: -100 * 3_600_000, future: 3_600_000, "bad time": NaN };
+  // The first three IDs are unusable (NO_ID). "bad time" and "future" are INVALID, and "old" is TOO_OLD.
   env.broker.send(["", "\ud800", "x".repeat(513), "bad time", "a", "old", "future"]);
   env.start({ time: ({ id }) => new Date(Date.now() + (offsets[id] ?? 0)) });
   await advanceSeconds(1);
+  // The same ID with another body is a MISMATCH.
   env.broker.send(["a"], { body: Uint8Array.of(1) });
   await advanceSeconds(1);
   env.expectDeliveredAckedReleased(8, 8, 0, "INVALID", "INVALID", "MISMATCH", "NO_ID", "NO_ID", "NO_ID", "TOO_OLD");
@@ -167,6 +173,7 @@ test("the original stays until its copy is confirmed", async () => {
   env.expectDeliveredAckedReleased(1, 1, 0, "NO_ID");
 });
 
+// The loop stops if its first 3 messages have no ID, or later 100 in a row. It releases the messages that it holds.
 // Columns: name, message IDs, options, the delivered, acked and released counts, and the number of dead letters.
 test.each([
   ["all at start", noIds(50), {}, [16, 0, 16], 0],
@@ -219,7 +226,7 @@ test("shutdown finishes running handlers and releases the rest", async () => {
   env.expectDeliveredAckedReleased(4, 1, 3);
 });
 
-test("settlement waits for a running keep-alive", async () => {
+test("an acknowledgement waits for a running keep-alive", async () => {
   const env = setupConsumer(() => sleep(1200));
   env.broker.keepAliveMs = 1000; // the first runs from 1 s to 2 s
   env.broker.send(["a"]);
@@ -231,7 +238,7 @@ test("settlement waits for a running keep-alive", async () => {
   env.expectDeliveredAckedReleased(1, 1, 0);
 });
 
-test("a wrong clock delays a parked message by one round at most", async () => {
+test("a retry time far in the future delays a parked message by at most a minute", async () => {
   const env = setupConsumer();
   env.broker.send(["a"], { headers: { "warifu-retry-at": String(Date.now() + 86_400_000) } });
   env.broker.queues.parking.push(env.broker.queues.source.pop()!);
@@ -242,7 +249,7 @@ test("a wrong clock delays a parked message by one round at most", async () => {
   expect(env.effects).toEqual(["a"]);
 });
 
-test("revocation stops queued work", async () => {
+test("a message that the broker revokes does not start, and is neither acknowledged nor released", async () => {
   const env = setupConsumer(() => sleep(10_000));
   env.broker.send(["running", "queued"], { key: "k" });
   env.start();

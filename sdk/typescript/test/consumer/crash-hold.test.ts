@@ -11,7 +11,8 @@ import { advanceSeconds, setupConsumer } from "./setup.js";
 
 // Tests how the loop holds back a suspect: a message that was running during repeated worker crashes.
 // After three crashes it waits for the retry period, and then gets one last try. Workers share this state in crash records,
-// whose IDs start with the event's crash marker ID.
+// whose IDs start with the event's crash marker ID. The marker is a record that a worker claims while the suspect runs, so an
+// expired marker shows a crash. A suspect normally waits in the parking queue.
 beforeEach(() => void vi.useFakeTimers());
 
 type Env = ReturnType<typeof setupConsumer>;
@@ -32,6 +33,7 @@ async function runFor(env: Env, seconds: number, options: Partial<ConsumerOption
   await Promise.all([ended, advanceSeconds(1)]);
 }
 
+/** Counts crashes as expired leases on the server. */
 function serviceBackend(env: Env) {
   const crashes = async (times: number) => {
     await simulateCrashes(env, times - 1, ["a"]);
@@ -40,6 +42,7 @@ function serviceBackend(env: Env) {
   return { crashes, options: {} };
 }
 
+/** Counts crashes as unfinished attempts in a fake inbox. */
 function inboxBackend(env: Env) {
   const [stored, state] = [new Map<string, Completion>(), { unfinished: 0 }];
   const run = async (_: unknown, { id }: { id: string }, handler: () => Promise<Completion>) => {
@@ -59,6 +62,7 @@ describe.each([serviceBackend, inboxBackend])("a suspect that is too large to pa
     const { crashes, options } = setUp(env);
     await crashes(3);
     sendUnparkable(env);
+    // Three workers cover 540 s of the 600 s period. It ends during the fourth.
     for (let n = 0; n < 3; n++) await runFor(env, 180, options);
     env.expectEffects([]);
     await runFor(env, 120, options);
@@ -91,6 +95,7 @@ test("a last try is recorded before it starts", async () => {
   await runFor(env, 60);
   await simulateCrashes(env, 1, [crashMarkerId("a")]); // as if its release was lost, which does not count as another crash
   await runFor(env, 600);
+  // During the run, the record of the last try is already complete, and the marker is held.
   expect(states).toEqual(["COMPLETED", "IN_PROGRESS"]);
 });
 
@@ -172,7 +177,8 @@ test("a marker is released after an outage", async () => {
   expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("RELEASED");
 });
 
-// A suspect releases its grant while it waits for its turn. Another suspect's crash must not clear it.
+// A suspect releases its grant while it waits for its turn, so the next worker sees no expired lease.
+// It must remain a suspect if the worker ends meanwhile, as it does when another suspect crashes it.
 test("a suspect still runs alone after a worker restart", async () => {
   const env = setupConsumer(() => sleep(5000));
   env.broker.limit = 100;
@@ -186,6 +192,7 @@ test("a suspect still runs alone after a worker restart", async () => {
   env.expectEffects(["busy"]);
   env.start();
   await advanceSeconds(2);
+  // A held marker shows that the suspect is running alone.
   expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("IN_PROGRESS");
 });
 

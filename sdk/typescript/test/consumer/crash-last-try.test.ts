@@ -6,7 +6,8 @@ import { advanceSeconds, hang, setupConsumer } from "./setup.js";
 
 // A suspect is a message that was running during repeated worker crashes. It is parked, and then gets one last try alone.
 // It is dead-lettered only if that try crashes too. A worker holds the event's crash marker during the try, so an expired
-// marker shows a crash.
+// marker shows a crash. `parkedSuspectCopy("1f")` is a parked copy of one delivery, and "2e" is that of a duplicate. The crash
+// record with the suffix "tried1fx0" shows that the last try of the copy "1f" has started.
 beforeEach(() => void vi.useFakeTimers());
 
 test("deploys during outages do not dead-letter duplicates of a suspect", async () => {
@@ -14,6 +15,7 @@ test("deploys during outages do not dead-letter duplicates of a suspect", async 
   env.broker.limit = 100;
   await simulateCrashes(env, 3, ["a"]);
   const held: { headers: Readonly<Record<string, string>> }[] = [parkedSuspectCopy("1f"), parkedSuspectCopy("2e")];
+  // Each worker starts one copy's last try, and is stopped during an outage, so it cannot release the marker.
   for (let n = 0; n < 2; n++) {
     const [client, outages] = [env.server.client(), [] as { end(): void }[]];
     const handler = withService(client, async (_message, _grant, signal) => {
@@ -40,7 +42,7 @@ test("deploys during outages do not dead-letter duplicates of a suspect", async 
 test("a worker's own lost release does not count as a crash of the last try", async () => {
   const env = setupConsumer();
   const outages: { end(): void }[] = [];
-  // The outage must not open the breaker of r.client.
+  // The handler has its own client, because the outage must not open the circuit breaker of env.client.
   const handler = withService(env.server.client(), async ({ id }, _, signal) => {
     if (outages.length === 0) {
       outages.push(env.server.storeOutage());
@@ -96,6 +98,7 @@ test.each([0, 1, 2])("a slow last try never overlaps with messages that were int
   await advanceSeconds(130);
   env.broker.send(["late"]);
   await advanceSeconds(300);
+  // No other handler was running at the start or at the end of the last try.
   expect(concurrentRuns).toEqual([0, 0]);
   env.expectEffects(["a", "early", "late"]);
 });

@@ -6,7 +6,8 @@ import { advanceSeconds, setupConsumer } from "./setup.js";
 // The loop detects crash loops with bookkeeping records: a crash marker that is held during a run, and crash records.
 beforeEach(() => void vi.useFakeTimers());
 
-// An older server applies HOLD to these records, so they can be in doubt. An ordinary event ID simulates that.
+// An older server applies the HOLD policy to these records, so an expired lease leaves them in doubt, which blocks new claims.
+// An ordinary event ID simulates that.
 async function setupInDoubt() {
   const env = setupConsumer();
   env.server.consumer("orders", { hold: true });

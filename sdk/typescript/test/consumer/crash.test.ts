@@ -10,7 +10,8 @@ import { advanceSeconds, failingHandler, hang, numberedIds, setupConsumer } from
 
 // Tests crash-loop detection. A message that was running during a worker crash is a suspect, and runs alone.
 // After three crashes it is parked until its last try, and a crash in that try dead-letters it. A worker holds the event's
-// crash marker while a suspect runs, and shares its decisions in crash records.
+// crash marker while a suspect runs, and shares its decisions in crash records. Parking moves a message to a retry queue.
+// `parkedSuspectCopy("1f")` and `("2e")` are parked copies of two duplicates. `recordLastTry` with "1fx0" refers to the first.
 beforeEach(() => void vi.useFakeTimers());
 
 test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
@@ -28,6 +29,7 @@ test.each([1, 2, 4])("events run alone after %i crashes", async (crashes) => {
   env.broker.send([...numberedIds("s", 8), ...numberedIds("z", 50)]);
   const { consumer } = env.start({ handler, retryPeriodMs: 1000 });
   await advanceSeconds(15);
+  // No other handler was running at the start or at the end of any suspect's run. All 8 + 50 events are applied.
   expect(suspects).toEqual(numberedIds("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));
   expect(consumer.stats()).toMatchObject({ applied: 58, failures: 0, parked: crashes === 4 ? 8 : 0 });
 });
@@ -81,6 +83,7 @@ test("a replay has its own marker", async () => {
   env.broker.settings = { warnings: [], replay: true };
   env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "deadLetter");
   await Promise.all([env.start().consumer.replay(), advanceSeconds(5)]);
+  // During the replay, the worker's marker does not exist, and the replay's is held.
   expect(states).toEqual(["ABSENT", "IN_PROGRESS"]);
 });
 
@@ -135,6 +138,7 @@ test("hung handlers do not prolong the isolation", async () => {
   env.expectEffects(["a", "b"]);
 });
 
+/** Returns a handler on an inbox that starts with `count` unfinished attempts. */
 function fakeInbox(count: number) {
   const inbox = {
     run: () => sleep(100).then(() => ({ decision: "GRANTED" })),
@@ -223,7 +227,7 @@ test("a marker that expired before the parking does not count as another crash",
   env.expectEffects(["a"]);
 });
 
-test("a duplicate of a parked suspect gets no run on another worker", async () => {
+test("a duplicate of a dead-lettered suspect is dead-lettered on another worker, without a run", async () => {
   const env = setupConsumer();
   await recordLastTry(env, "a");
   await simulateCrashes(env, 4, ["a"]);
@@ -271,6 +275,7 @@ test("a crash record in doubt is completed without an operator", async () => {
   const env = setupConsumer();
   const crashRecordId = `${crashMarkerId("a")}/parked`;
   await simulateCrashes(env, 3, ["a"]);
+  // Under HOLD, the crash record's expired lease leaves it in doubt.
   env.server.consumer("orders", { hold: true });
   await simulateCrashes(env, 1, [crashRecordId]);
   env.broker.send(["a"]);
@@ -280,6 +285,7 @@ test("a crash record in doubt is completed without an operator", async () => {
 });
 
 // An unfinished record outlasts the retention, so its event is granted although a new one of its age is not.
+// The marker and the crash records are new, so they must not be refused as too old.
 test.each([
   ["the worker's clock is behind", false, 86_400_000],
   ["a time is required", true, 0],
@@ -292,6 +298,7 @@ test.each([
   env.server.clock.advance(clockLagMs);
   const sent = new Date(Date.now() + clockLagMs);
   env.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
+  // Five crashes, 30 minutes apart, make the event older than the retention of 2 hours.
   for (let n = 0; n < 5; n++) {
     await env.claimElsewhere("a");
     await advanceSeconds(1800);
@@ -303,6 +310,7 @@ test.each([
   await advanceSeconds(0.4);
   controller.abort();
   await advanceSeconds(1);
+  // The event ran with its marker held. Next, both leases expire as in a crash, and the next worker must park it.
   expect(states).toEqual(["IN_PROGRESS"]);
   const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
   const claims = ["a", crashMarkerId("a")].map((id) => env.client.claim({ consumer: "orders", id, digests, time: new Date() }));
@@ -313,6 +321,7 @@ test.each([
   expect(env.server.lookup("orders", `${crashMarkerId("a")}/parked`).state).toBe("COMPLETED");
 });
 
+// Columns: name, whether the last try runs until it loses its lease, and the consumer's options.
 test.each([
   ["finished", false, { retryPeriodMs: 60_000 }],
   ["cancelled", true, { retryPeriodMs: 60_000 }],
@@ -339,5 +348,5 @@ test.each([
   await advanceSeconds(300);
   env.expectDeadLetters([]);
   expect((await Promise.all([env.client.lookup("orders", "a"), advanceSeconds(1)]))[0].state).toBe("COMPLETED");
-  if (losesLease) env.expectEffects(["a"]); // or else the first run's completion may have been carried
+  if (losesLease) env.expectEffects(["a"]); // otherwise the first worker's run may have completed it
 });

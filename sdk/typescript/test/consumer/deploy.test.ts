@@ -33,7 +33,7 @@ test("carried completions match the vectors", () => {
 });
 
 describe("a restart during an outage", () => {
-  /** Runs the events on a worker that loses Warifu for good before they finish. Returns the next worker's handler. */
+  /** Runs the events on a worker that loses Warifu for good before they finish, and stops it. Returns the next handler. */
   async function stopInOutage(env: Env, done: Completion, ids: string[]) {
     const link = env.server.newLink();
     const client = link.client();
@@ -53,6 +53,7 @@ describe("a restart during an outage", () => {
   }
 
   const result = { body: "paid", contentType: "text/plain", metadata: { k: "v" } };
+  // `done` is the handler's completion, and `want` is what the server must store. HOLD forbids a takeover of an expired lease.
   test.each([
     { name: "regrant", done: result, want: result },
     { name: "hold", hold: true, done: result, want: result },
@@ -88,6 +89,7 @@ describe("a restart during an outage", () => {
     env.broker.push("parking", parked);
     await advanceSeconds(60);
     env.expectEffects(["a"]);
+    // Attempt 2 only recorded the carried completion, because the effect ran once.
     expect(await resolveSoon(env.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
   });
 
@@ -127,7 +129,7 @@ describe("a restart during an outage", () => {
     };
     env.start({ handler: { ...inner, handle } });
     await advanceSeconds(60);
-    env.expectEffects(["a", "a"]);
+    env.expectEffects(["a", "a"]); // the first worker ran "a", and the second ran "a/mail" for the same message
   });
 
   test("logs the command that resolves a completion if no copy is stored", async () => {
@@ -148,9 +150,11 @@ test.each(["k", ""])("restarts add no run to a message with the key '%s'", async
     await stop();
   }
   env.expectDeadLetters(["HANDLER_FAILED"]);
+  // The default of 5 attempts gives 4 logged retries and the dead letter. No restart was mistaken for a crash.
   expect([env.logCount("handler failed") + 1, env.logCount("runs alone")]).toEqual([5, 0]);
 });
 
+// `followers` messages have the failing event's key. `blocked` of them are fetched and wait behind it.
 test.each([{ concurrency: 16, followers: 300, blocked: 300 }, { concurrency: 1, followers: 3, blocked: 0 }])(
   "a blocking event is named, and its wait ends once it is completed: concurrency $concurrency",
   async ({ concurrency, followers, blocked }) => {
@@ -170,6 +174,7 @@ test.each([{ concurrency: 16, followers: 300, blocked: 300 }, { concurrency: 1, 
   },
 );
 
+// With singleActive, the worker that holds a lease of 10 s consumes, and the others stand by.
 describe("singleActive", () => {
   async function startElected(env: Env) {
     const link = env.server.newLink();
@@ -192,6 +197,7 @@ describe("singleActive", () => {
   });
 
   // If the broker cannot take messages back, the successor waits for as long as a whole shutdown.
+  // Columns: the order that the broker guarantees, and the successor's extra wait in seconds.
   test.each([["per-worker", 0], ["per-connection", 29]] as const)("hands over after a lost lease: %s", async (order, takeover) => {
     const env = setupConsumer();
     env.broker.settings = { warnings: [], order };
@@ -206,6 +212,7 @@ describe("singleActive", () => {
     await advanceSeconds(10);
     expect([first.standby(), second.standby()]).toEqual([true, false]);
     env.expectEffects(["a", "b", "c"]);
+    // The first worker received and released the 3 messages, and the second received and acknowledged them.
     env.expectDeliveredAckedReleased(6, 3, 3);
   });
 
@@ -231,6 +238,7 @@ describe("singleActive", () => {
     link.unavailable(0, "claim");
     env.broker.send(["a"]);
     await advanceSeconds(600);
+    // The worker resigned after 45 s and released the message. It was then elected again, and kept the second delivery.
     env.expectDeliveredAckedReleased(2, 0, 1);
   });
 
@@ -242,6 +250,7 @@ describe("singleActive", () => {
     expect(await resolveSoon(ended)).toBeInstanceOf(ConfigError);
   });
 
+  // Columns: the order that the broker guarantees, the messages' order key, and the number of warnings.
   test.each([["per-worker", "k", 1], ["none", "k", 1], ["per-worker", "", 0], ["per-key", "k", 0]] as const)(
     "is suggested once if it is missing: %s, key '%s'",
     async (order, key, warnings) => {
@@ -255,6 +264,7 @@ describe("singleActive", () => {
   );
 });
 
+// Columns: the options and the number of warnings.
 test.each([
   [{ retryDelayMs: 1 }, 1], [{ maxPauseMs: 1 }, 1],
   [{ retryDelayMs: 1, maxAttempts: 5 }, 0], [{ retryDelayMs: 1, retryPeriodMs: 0 }, 0],

@@ -3,6 +3,7 @@ import { reject } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
 
+// A worker caches the outcome of a run that finished after it lost its lease, and stores that instead of running again.
 beforeEach(() => void vi.useFakeTimers());
 
 /** Makes the first run take two seconds, during which a clock step ends its lease. */
@@ -42,6 +43,7 @@ test("a forgotten event runs again after a finished run", async () => {
   await stop();
   const event = { consumer: "orders", id: "a", digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
   await Promise.all([env.client.do(event, () => undefined), advanceSeconds(1)]);
+  // An operator discards the stored outcome, so the cached one must not be used either.
   env.server.forget("orders", "a");
   env.broker.send(["a"]);
   env.start();
@@ -57,6 +59,7 @@ test("a finished run is not reused for the same ID with other content", async ()
   const event = (length: number) => ({ consumer: "orders", id: "a", digests: [{ scheme: "length", value: Uint8Array.of(length) }] });
   await Promise.all([env.client.do(event(0), () => undefined), advanceSeconds(1)]);
   env.server.forget("orders", "a");
+  // The event's digest is its body's length. Two leases expire with the new content, so the next grant is a takeover.
   await Promise.all([env.client.claim(event(1)), advanceSeconds(31)]);
   await Promise.all([env.client.claim(event(1)), advanceSeconds(31)]);
   env.broker.send(["a"], { body: Uint8Array.of(7) });

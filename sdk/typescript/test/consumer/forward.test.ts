@@ -29,6 +29,8 @@ test("a copy that never fits blocks no others", async () => {
   expect([consumer.stats().deadLettered, env.logCount('"event_id":"large')]).toEqual([0, 20]);
 });
 
+// Under HOLD, the failed run leaves the event in doubt, so it is parked until `resolveRetry`.
+// Columns: name, the ID function, the effects, and the dead letters' reasons (undefined if there was no space for one).
 test.each([
   ["producer's", messageId(), ["a"], []],
   ["broker's", rawAsId, [], [undefined]],
@@ -45,9 +47,11 @@ test.each([
   await advanceSeconds(60);
   env.expectEffects(effects);
   env.expectDeadLetters(dead);
+  // The parked copy is redelivered only once a minute: at most 6 times in 360 s, after the original.
   expect(env.broker.counts.delivered).toBeLessThanOrEqual(7);
 });
 
+// A wrong JSON pointer for the ID, or a lease that is too short, stops each worker with a ConfigError.
 test.each([
   ["pointer", 5],
   ["pointer", 1],
@@ -77,7 +81,7 @@ test("a last delivery is parked without waiting for its key", async () => {
   env.broker.send(["a"], { key: "k" });
   const { consumer } = env.start();
   await advanceSeconds(0.1);
-  env.broker.firstCount = 5;
+  env.broker.firstCount = 5; // "b" arrives at the delivery limit, behind "a"
   env.broker.send(["b"], { key: "k" });
   await advanceSeconds(0.1);
   expect(consumer.stats().parked).toBe(1);

@@ -8,6 +8,8 @@ beforeEach(() => void vi.useFakeTimers());
 
 const rethrow = (error: unknown) => error;
 
+// The outer error must count as an ordinary failure: it neither pauses the loop nor dead-letters at once.
+// Columns: name, the inner handler's mark, and what the outer handler applies to the error.
 test.each([
   ["unavailable", unavailable, rethrow],
   ["permanent", permanent, rethrow],
@@ -41,6 +43,7 @@ test.each([
     void sleep(60_000).then(() => fault?.end());
     if (error) throw error;
   });
+  // Under HOLD, the lease that expires after the timeout puts the event in doubt, which blocks a new attempt.
   env.server.consumer("orders", { hold: true });
   env.broker.send(["a"]);
   env.start({ handlerTimeoutMs: 1000 });
@@ -49,6 +52,7 @@ test.each([
   expect(runs).toBe(wantRuns);
 });
 
+// hold_max is the policy's limit on how long one attempt may keep renewing its lease.
 test.each([30, 100])("a cancellation at a hold_max of %i s is a failure", async (seconds) => {
   const env = setupConsumer(
     (_, signal) => new Promise((_resolve, fail) => signal.addEventListener("abort", () => fail(retryable("slow")))),

@@ -49,6 +49,7 @@ test("health recovers when a handler returns", async () => {
   env.broker.expires = false;
   env.broker.send(["a", "b"]);
   const { consumer } = env.start({ concurrency: 1 });
+  // The checks are at 170, 340 and 510 s. The default stall timeout is 300 s, and the first handler returns at 360 s.
   for (const stalled of [false, true, false]) {
     await advanceSeconds(170);
     expect(consumer.health() !== undefined).toBe(stalled);

@@ -29,8 +29,10 @@ test("copies keep the original event's identity, and ignore a forged header", as
   const env = setupConsumer(() => {
     if (++runs === 1) throw new Error("timeout after the charge");
   });
+  // Under HOLD, the failed first run leaves the event in doubt until `resolveRetry`.
   env.server.consumer("orders", { hold: true });
   const handle = vi.spyOn(env.options.handler, "handle");
+  // A copy's raw message differs from the original's, so an ID, digest or time that is computed again would differ too.
   const digests: ConsumerOptions["digests"] = (m) => [{ scheme: "length", value: Uint8Array.of(rawAsId(m).length) }];
   env.broker.send(["a"], { raw: id, headers: forged });
   const warnings: string[] = [];
@@ -49,6 +51,7 @@ test("copies keep the original event's identity, and ignore a forged header", as
 
 test("a dead letter's identity has only the parts that were valid", async () => {
   const env = setupConsumer();
+  // The first message has no ID, and the second has an invalid time. The second's copy then gets a valid but too old time.
   for (const raw of ["", "1"]) env.broker.send(["a"], { raw, headers: forged });
   env.start({ id: rawAsId, time: ({ raw }) => new Date(raw === "1" ? NaN : 1000), maxMissingIds: Infinity });
   await advanceSeconds(1);
@@ -59,6 +62,8 @@ test("a dead letter's identity has only the parts that were valid", async () => 
   env.expectDeliveredAckedReleased(3, 3, 0, "INVALID", "NO_ID", "TOO_OLD");
 });
 
+// `known` means that the server already has a record of the ID. `works` means that the copy runs.
+// `rawAsId` stands for an ID that the broker assigns, and that therefore changes on a copy.
 test.each([
   { name: "producer's ID", id: messageId(), header: "", known: false, works: true },
   { name: "producer's ID in raw", id: rawAsId, header: "", known: true, works: true },
@@ -93,6 +98,7 @@ test("an ID is exact or unusable", () => {
 
 test("an event waits for a server whose clock is behind", async () => {
   const env = setupConsumer();
+  // The server's clock falls 10 minutes behind. "new" must wait for it. The other two times are wrong on any clock.
   env.server.clock.stop();
   await advanceSeconds(600);
   env.server.clock.run();

@@ -5,6 +5,7 @@ function member(id: string, topic: string, ...owned: number[]): Member {
   return { id, topics: [topic], owned: new Map([[topic, owned]]) };
 }
 
+/** Assigns the 3 partitions of topic "x" and the 2 of "y". Returns each member's partitions by topic. */
 function plan(cooperative: boolean, ...members: Member[]) {
   const assignments = assign(members, new Map(Object.entries({ x: 3, y: 2 })), cooperative);
   return Object.fromEntries([...assignments].map(([id, topics]) => [id, Object.fromEntries(topics)]));

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { isTombstone } from "../../src/brokers/kafka.js";
 import { Partition } from "../../src/brokers/kafka-partition.js";
 
+// Partition(topic, number, first offset, end offset) buffers records. Settling a record acknowledges it.
 const transactional = 0x10;
 const controlBatch = 0x30;
 
@@ -22,6 +23,7 @@ test("commits the settled prefix, across gaps", () => {
   const partition = new Partition("t", 0, 100n);
   partition.add({ records: [99, 100, 101, 102, 110].map((offset) => batch(offset)), abortedTransactions: [] });
   const delivered = deliverAll(partition);
+  // The offsets settle in the order 100, 102, 101, 110. `commit` is the next offset to read.
   const commits = [0, 2, 1, 3].map((i) => {
     delivered[i]!.settle();
     return partition.commit;
@@ -31,6 +33,7 @@ test("commits the settled prefix, across gaps", () => {
 
 test("skips every aborted transaction, also one without its marker", () => {
   const partition = new Partition("t", 0, 0n);
+  // Offsets 0, 2 and 4 are transactions, and 1 and 3 are their markers. Those that start at 0 and 4 were aborted.
   const records = [0, 1, 2, 3, 4].map((offset) => batch(offset, offset % 2 === 0 ? transactional : controlBatch));
   partition.add({ records, abortedTransactions: [4n, 0n].map((firstOffset) => ({ producerId: 7n, firstOffset })) });
   expect(deliverAll(partition).map(({ record }) => record.offset)).toEqual([2n]);

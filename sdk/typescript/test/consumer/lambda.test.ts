@@ -13,7 +13,7 @@ import { advanceSeconds } from "./setup.js";
 const text = (stringValue: string) => ({ dataType: "String", stringValue });
 const remaining = (ms: number) => ({ getRemainingTimeInMillis: () => ms });
 
-/** Parses messages of the form ID/do/group/body. Each message ID is the message's index. */
+/** Parses space-separated messages of the form eventId/action/group/body. Each SQS message ID is the message's index. */
 function batch(messages: string, queue = "orders.fifo") {
   const Records = messages.split(" ").map((message, i) => {
     const [id = "", action = "", MessageGroupId = "", body = ""] = message.split("/");
@@ -63,6 +63,8 @@ function setup(policy: ConsumerPolicy = {}, options: Partial<SqsHandlerOptions> 
 
 afterEach(() => void vi.useRealTimers());
 
+// A fault's first argument is the number of requests that it affects, and 0 means all. With `hold`, an expired lease puts its
+// event in doubt, which blocks new attempts. An invocation has 60 s unless `invoke` gets another time.
 describe("on virtual time", () => {
   beforeEach(() => void vi.useFakeTimers());
 
@@ -71,16 +73,19 @@ describe("on virtual time", () => {
       skip: ({ headers }) => headers["id"] === "skip",
       time: ({ headers }) => (headers["id"] === "old" ? new Date("2001-01-01") : undefined),
     });
+    // These fail: other content for "a" (2), two handler errors (3, 4), a missing ID (5) and an event that is too old (6).
     expect(await invoke("a/10 a a///other b/fail c/throw / old d/reject skip")).toEqual([2, 3, 4, 5, 6]);
-    expect(await invoke("c b")).toEqual([0]);
+    expect(await invoke("c b")).toEqual([0]); // "c" still has its lease, but "b" was released
     expect(effects).toEqual(["a", "b"]);
   });
 
   test("a failure stops only its FIFO group, and only for this invocation", async () => {
     const { invoke, effects, state } = setup();
+    // "c" fails and stops "d" in group x. The message without an ID stops "e" in group y.
     expect(await invoke("a/2/x b//x c/fail/x d//x //y e//y f/1/z")).toEqual([2, 3, 4, 5]);
     expect(state("d")).toBe("ABSENT");
     expect(await invoke("c/1/x d//x d//y c//y")).toEqual([]);
+    // A standard queue ignores groups.
     expect(await invoke("g/fail/x h//x", 60_000, "standard")).toEqual([0]);
     expect(effects).toEqual(["f", "a", "b", "c", "d", "h"]);
   });
@@ -92,11 +97,12 @@ describe("on virtual time", () => {
     expect(effects).toEqual(["b", "a"]);
   });
 
-  test("starts only what can finish", async () => {
+  test("starts a message only if the invocation has time left for it", async () => {
     const { server, invoke, state } = setup({ hold: true }, { concurrency: 1 });
     expect(await invoke("a/20 b/20 c/20")).toEqual([2]);
     expect(await invoke("c", 0)).toEqual([0]);
     expect(state("c")).toBe("ABSENT");
+    // The grant arrives too late for a run, so it is released.
     server.slow(1, 3800, "claim");
     expect(await invoke("c", 5000)).toEqual([0]);
     expect(state("c")).toBe("RELEASED");
@@ -120,10 +126,12 @@ describe("on virtual time", () => {
     const { server, invoke, effects, hung, state } = setup({ hold: true, leaseMaxMs });
     const deadline = Date.now() + 60_000;
     expect(await invoke("a/hang/x b//x c")).toEqual([0, 1]);
+    // The lease ends 1 to 2 s after the invocation's deadline.
     expect(Math.abs(Number(server.lookup("orders", "a").leaseUntil) - deadline - 1500)).toBeLessThanOrEqual(501);
     await advanceSeconds(4);
     expect(state("a")).toBe("IN_DOUBT");
     expect(await invoke("a")).toEqual([0]);
+    // The hung handler returns late. It completes "a", but must not start "b", which follows it in its group.
     hung[0]!();
     await advanceSeconds(1);
     expect(state("b")).toBe("ABSENT");
@@ -209,7 +217,7 @@ test("takes AWS's types, and builds the same message as the SQS adapter", async 
   expect(skip).toHaveBeenCalledWith({ ...message, raw });
 });
 
-test("a killed and a frozen invocation, against a real server", async () => {
+test("a real server lets a successor take over a killed invocation, and accepts a frozen one's late completion", async () => {
   const { server, subject } = await realServer();
   onTestFinished(() => server.stop());
   await subject().declare("held", { hold: true });
@@ -223,14 +231,16 @@ test("a killed and a frozen invocation, against a real server", async () => {
     await waitUntil(() => hung.length > 0);
   }
   const { grantedAt, leaseUntil } = await client.lookup("orders", "b");
-  expect(Number(leaseUntil) - Number(grantedAt)).toBeCloseTo(4000, -1);
+  expect(Number(leaseUntil) - Number(grantedAt)).toBeCloseTo(4000, -1); // the invocation's 2 s and a margin of 2 s
   await awaitState("IN_DOUBT");
 
+  // The consumer "orders" grants "b" again. "held" keeps it in doubt, which also blocks "c" in its group.
   const successor = instance(client);
   expect(await successor.start("a//x b//x c//x")).toEqual([]);
   expect([killed.effects, successor.effects]).toEqual([["a"], ["b", "c"]]);
   expect(await instance(client, { name: "held" }).start("a//x b//x c//x")).toEqual([1, 2]);
 
+  // The frozen instance resumes, and completes "b" late.
   await advanceSeconds(5);
   vi.useRealTimers();
   await server.restart(); // the frozen instance's connections are gone

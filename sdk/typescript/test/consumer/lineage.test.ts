@@ -3,7 +3,8 @@ import { retryable } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { advanceSeconds, failingHandler, handlerFailedReasons, setupConsumer } from "./setup.js";
 
-// A lineage is the chain of parked copies of one message. A lost publish confirmation can store a copy twice.
+// The loop parks a failed message by publishing a copy to a retry queue. A lineage is the chain of such copies of one message.
+// A lost publish confirmation can store a copy twice, so the loop drops a duplicate whose successor is already parked.
 beforeEach(() => void vi.useFakeTimers());
 
 function setupFailingFor(seconds: number, error = retryable("failed") as Error) {
@@ -13,6 +14,7 @@ function setupFailingFor(seconds: number, error = retryable("failed") as Error) 
   return env;
 }
 
+// Columns: name, the handler's error, and whether an expired lease puts the event in doubt until `resolveRetry`.
 test.each([
   ["retried", retryable("failed"), false],
   ["in doubt", new Error("failed"), true],
@@ -22,6 +24,7 @@ test.each([
   env.broker.publishesTwice = true;
   env.start();
   await advanceSeconds(360);
+  // If both duplicates were parked again, their number would double in each round.
   expect(env.broker.counts.delivered).toBeLessThanOrEqual(30);
   if (hold) env.server.resolveRetry("orders", "a");
   await advanceSeconds(180);
@@ -36,6 +39,7 @@ test("a copy is dropped only for a confirmed successor", async () => {
   env.broker.failing.forward = true;
   await advanceSeconds(180);
   await stop();
+  // No successor could be published, so neither duplicate is acknowledged.
   expect(env.broker.counts.delivered - env.broker.counts.acked).toBe(2);
 });
 
@@ -53,6 +57,7 @@ test("a copy that fails during a shutdown is parked again", async () => {
     await sleep(2000);
     throw new Error("failed");
   });
+  // "copy=f.1" is the first copy of the lineage "f".
   env.broker.send(["a"], { headers: { "warifu-retry-at": "1", "warifu-identity": "id=a&copy=f.1&due=1" } }, "parking");
   const { stop } = env.start();
   await advanceSeconds(1);

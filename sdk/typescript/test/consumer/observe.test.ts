@@ -4,6 +4,7 @@ import type { ClientOptions } from "../../src/index.js";
 import { observe, observeStats } from "../../src/observe.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
 
+// In observe mode every handler runs, and the client only reports what the server would have decided.
 beforeEach(() => void vi.useFakeTimers());
 
 function setupObserving(options: ClientOptions = {}, before: () => void = () => undefined) {
@@ -29,6 +30,7 @@ test("in observe mode every message runs, including duplicates and those without
   await advanceSeconds(1);
   env.expectEffects(ids);
   env.expectDeliveredAckedReleased(8, 8, 0);
+  // "a", "throws" and "unavailable" are recorded. The 4 missing IDs and the 2 failed digests count as unusable.
   expect(observeStats(env.client)).toMatchObject({ recorded: 3, duplicates: 1, unusable: 6 });
 });
 
@@ -46,6 +48,7 @@ test("in observe mode a failed handler is retried, even under HOLD", async () =>
   const env = setupObserving({}, () => {
     if (Date.now() < untilMs) throw new Error("failed");
   });
+  // An enforcing client would not retry here: under HOLD, an unknown outcome waits for an operator.
   env.server.consumer("orders", { hold: true });
   env.broker.send(["a", ""]);
   env.start({ handler: env.handler });

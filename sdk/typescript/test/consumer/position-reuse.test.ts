@@ -27,7 +27,7 @@ test.each<[string, Partial<ConsumerOptions>, boolean]>([
   await deliver(env, "", "t1", "t2", "t1", "t2", "t3");
   env.expectEffects(["t1", "t2", "t3"]);
   env.expectDeliveredAckedReleased(5, 5, 0);
-  // Go's test has the same ID.
+  // A message at a reused position gets the ID "offset@hash". Go's test expects the same ID.
   expect(env.server.lookup("orders", "0@349b5e966bf52f9df5ee665d77df0efe").state).toBe("COMPLETED");
 });
 
@@ -35,6 +35,7 @@ test("a reused position outlives the earlier record", async () => {
   const env = setupConsumer();
   env.server.consumer("orders", { windowMs: 3_600_000, retentionMs: 7_200_000 });
   env.start({ id: offsetAsId });
+  // The record of t1 expires after 120 minutes, so the duplicate of t2, after 130, finds the position free.
   for (const [stamp, minutes] of [["t1", 100], ["t2", 30], ["t2", 0]] as const) {
     await deliver(env, "", stamp);
     env.server.clock.advance(minutes * 60_000);

@@ -6,6 +6,7 @@ import type { Delivery } from "../../src/consumer/broker.js";
 function setUp() {
   const delivered: string[] = [];
   const requeued = new Requeued(({ message }) => delivered.push(message.id));
+  /** Adds a message whose delivery count is `count`, of at most 6. */
   const add = (id: string, count: number, headers = {}) =>
     requeued.add({ message: { id, headers, body: new Uint8Array() }, count, limit: 6 } as Delivery);
   return { delivered, requeued, add };

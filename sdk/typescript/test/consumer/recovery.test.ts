@@ -3,7 +3,8 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { withService } from "../../src/consumer.js";
 import { advanceSeconds, hang, setupConsumer } from "./setup.js";
 
-// Recovery resolves an in-doubt event with a lookup function that checks whether its effect happened.
+// Under the HOLD policy, an expired lease puts an event in doubt. Recovery resolves it with a lookup function that checks
+// whether its effect happened. An event that stays in doubt is parked (moved to a retry queue).
 beforeEach(() => void vi.useFakeTimers());
 
 function setupRecovery() {
@@ -29,6 +30,7 @@ test("lookups resolve in-doubt events, and only those whose lookup fails are par
   for (const id of ids) await env.claimElsewhere(id);
   env.broker.send(ids);
   const consumer = start();
+  // The lookups start after 40 s: the lease of 30 s and the recovery's delay of 10 s.
   await advanceSeconds(39);
   expect(ran).toEqual([]);
   await advanceSeconds(20);
@@ -36,6 +38,7 @@ test("lookups resolve in-doubt events, and only those whose lookup fails are par
   expect(consumer.stats()).toMatchObject({ duplicates: 1, failures: 0, parked: 2 });
 });
 
+// The event has crashed three workers. The last one held the crash marker, a record whose expired lease shows a crash.
 test.each([["charged", 0], ["kills", 1]])(
   "recovering %s releases its crash marker, and parks the event only if it must run again",
   async (id, parked) => {
@@ -61,5 +64,6 @@ test("a failed lookup is logged with its event", async () => {
   env.broker.send(["throws"]);
   start();
   await advanceSeconds(120);
+  // The lookup fails after 40 s, and again when the parked copy returns a minute later.
   expect(env.logCount("lookup failed", '"event_id":"throws"')).toBe(2);
 });

@@ -3,6 +3,7 @@ import { deadline, sleep } from "../../src/runtime/clock.js";
 import { ConfigError, type Consumer, ReplayInterruptedError, type ReplayOptions, type ReplayResult, unavailable } from "../../src/consumer.js";
 import { advanceSeconds, failingHandler, numberedIds, setupConsumer, rawAsId } from "./setup.js";
 
+// A replay handles the dead letters again. Each one is replayed, fails again, is parked for a retry, or is kept untouched.
 beforeEach(() => void vi.useFakeTimers());
 
 function setupReplay(before?: Parameters<typeof setupConsumer>[0]) {
@@ -22,6 +23,7 @@ test("a dead-letter replay honors its reason filter and its limit", async () => 
   env.broker.expires = false;
   env.broker.send([...numberedIds("e", 30), ""]);
   const { consumer } = env.start({ maxPauseMs: 0 });
+  // The handler fails for 110 s, so the first replay, at 60 s, fails too. The message without an ID never succeeds.
   await advanceSeconds(60);
   expect(await replay(consumer)).toEqual(counts({ failed: 31 }));
   expect(await replay(consumer, { reasons: ["HANDLER_FAILED"], limit: 10 })).toEqual(counts({ replayed: 10, kept: 1 }));
@@ -42,7 +44,7 @@ test("an interrupted replay loses nothing", async () => {
   expect(env.effects).toEqual(numberedIds("e", 10));
 });
 
-test("a replay restarts the delivery count", async () => {
+test("a replay republishes a dead letter that is near the delivery limit, which restarts its count", async () => {
   const env = setupReplay();
   env.broker.limit = 5;
   env.broker.firstCount = 4;
@@ -63,6 +65,7 @@ test.each([1, 2, 5])("interrupted replays stay within a delivery limit of %i", a
   expect(env.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["a", "b"]);
 });
 
+// Under HOLD, the failed run leaves the event in doubt. Columns: name, the copy's header space, and the replay's result.
 test.each([
   ["in the header", Infinity, { parked: 1 }],
   ["lost", 0, { failed: 1 }],
@@ -79,6 +82,7 @@ test.each([
 
 test("a replay never runs a copy that lost its ID", async () => {
   const env = setupReplay();
+  // `rawAsId` stands for an ID that the broker assigns. Only the missing identity header could give the original's.
   env.broker.send(["a"], { raw: "2" }, "deadLetter");
   const { consumer } = env.start({ id: rawAsId });
   for (let n = 0; n < 3; n++) expect(await replay(consumer)).toEqual(counts({ failed: 1 }));

@@ -18,6 +18,7 @@ function withRestoreMark(inner: MessageHandler) {
   return { mark, handler: { ...inner, handle } };
 }
 
+// Columns: name, the order key, the header space of a copy, and how many events are parked (moved to a retry queue).
 test.each([
   ["parked", "", Infinity, 20],
   ["ordered", "k", Infinity, 0],
@@ -33,6 +34,7 @@ test.each([
   env.expectEffects(["new"]);
   await advanceSeconds(180);
   expect(consumer.stats().parked).toBe(parked);
+  // Each of the 20 events is claimed at most every 30 s, which is 7 times in 181 s.
   expect(mark.refusals).toBeLessThanOrEqual(7 * 20);
   mark.withdrawn = true;
   await advanceSeconds(60);
@@ -46,5 +48,5 @@ test("a mark pauses a consumer without event times", async () => {
   env.broker.send(numberedIds("old", 40));
   const { consumer } = env.start({ handler: withRestoreMark(env.options.handler).handler });
   await advanceSeconds(60);
-  expect(consumer.stats()).toMatchObject({ parked: 0, paused: 16 });
+  expect(consumer.stats()).toMatchObject({ parked: 0, paused: 16 }); // the default concurrency
 });

@@ -2,6 +2,9 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { retryable } from "../../src/index.js";
 import { advanceSeconds, failingHandler, numberedIds, handlerFailedReasons, setupConsumer } from "./setup.js";
 
+// A failing message is retried for the retry period, an hour by default, and is then dead-lettered. For a long wait it is
+// parked (moved to a retry queue), unless it has an order key. A retryable error means no effect, and a plain one an unknown
+// outcome.
 beforeEach(() => void vi.useFakeTimers());
 
 const retryPeriodMs = 600_000;
@@ -33,6 +36,7 @@ test.each([
   env.expectDeadLetters([]);
 });
 
+// Columns: name, the consumer's options, and the message's key, a copy's header space or the policy's redelivery window.
 test.each([
   ["parked", { retryPeriodMs }, {}],
   ["ordered", { retryPeriodMs }, { key: "k" }],
@@ -64,11 +68,14 @@ test("runs that may have had an effect are spread over the period, across restar
     await Promise.all([ended, advanceSeconds(0)]);
   }
   env.expectDeadLetters(handlerFailedReasons(1));
+  // The retries come at 1/64, 1/16 and 1/4 of the hour, and at its end.
   expect(times).toEqual([0, 56, 225, 900, 3600]);
   expect(env.logCount("runs alone")).toBe(0);
 });
 
-test.each([{ maxAttempts: 5 }, { retryDelayMs: 1000 }, { maxPauseMs: 3_600_000 }])("%o without a period counts attempts", async (options) => {
+test.each([
+  { maxAttempts: 5 }, { retryDelayMs: 1000 }, { maxPauseMs: 3_600_000 },
+])("%o without a period limits retries by their number, not by time", async (options) => {
   const env = setupConsumer(failingHandler(""));
   env.broker.send(["a"]);
   env.start(options);
@@ -76,7 +83,7 @@ test.each([{ maxAttempts: 5 }, { retryDelayMs: 1000 }, { maxPauseMs: 3_600_000 }
   env.expectDeliveredAckedReleased(1, 1, 0, "HANDLER_FAILED");
 });
 
-test("a long wait releases the source message", async () => {
+test("a message is parked for a long wait", async () => {
   const env = setupConsumer(failingHandler(""));
   env.broker.send(["a"]);
   const { consumer } = env.start();
@@ -129,6 +136,7 @@ test("maxAttempts limits the runs that time out", async () => {
 
 test("a producer cannot set the schedule", async () => {
   const env = setupConsumer(failingHandler("", 3));
+  // The header forges a schedule with 9 earlier failures. The message must still be retried within seconds.
   env.broker.send(["a"], { headers: { "warifu-identity": "id=a&retry=1.1.9.9.1.1&due=1", "warifu-retry-at": "1" } });
   env.start();
   await advanceSeconds(10);

@@ -40,8 +40,10 @@ export class FakeBroker implements Broker {
   readonly queues = { source: [] as Message[], parking: [] as Message[], deadLetter: [] as Message[] };
   /** `expired` counts keep-alives and settlements that came after the timeout. */
   readonly counts = { delivered: 0, acked: 0, released: 0, expired: 0 };
+  /** Aborting it takes back every delivery, as a rebalance or a lost connection does. */
   revoke = new AbortController();
   settings: BrokerSettings = { warnings: [] };
+  /** How long each keep-alive takes. */
   keepAliveMs = 0;
   releaseHangs = false;
   /** Tests that hold many messages and do not check `counts.expired` turn keep-alives off, which makes them quick. */
@@ -50,11 +52,14 @@ export class FakeBroker implements Broker {
   headerRoom = Infinity;
   /** With a delivery limit, a released message is queued again until it has reached the limit. */
   limit = 0;
+  /** The delivery count of a message's first delivery. */
   firstCount = 1;
   /** Stores each parked copy twice, as a lost confirmation does. */
   publishesTwice = false;
   readonly #nextCounts = new WeakMap<Message, number>();
+  /** Makes an operation fail. With `confirmation`, a copy is stored although its publish fails. */
   failing = { forward: false, fetch: false, confirmation: false };
+  /** The number of attempts to publish a copy to the parking or dead-letter queue. */
   forwards = 0;
   readonly #wakeups: Wakeup[] = [];
 

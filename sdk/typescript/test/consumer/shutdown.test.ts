@@ -11,6 +11,7 @@ test.each([2, 27])(
   async (seconds) => {
     const env = setupConsumer(() => sleep(seconds * 1000));
     env.server.consumer("orders", { hold: true, leaseMs: 60_000 });
+    // The completions can neither be recorded nor be parked (published to a retry queue for the next worker).
     env.broker.releaseHangs = seconds > 2;
     env.broker.failing.forward = true;
     env.broker.send(["a", "it's b"]);
@@ -29,7 +30,8 @@ test.each([2, 27])(
   },
 );
 
-// A released consumer runs this test too. It ignores the completion, and must still handle the copy.
+// A worker that stops during an outage parks a copy whose header carries the unrecorded completion ("done=").
+// A released version of the consumer runs this test too. It ignores the completion, and must still handle the copy.
 test("a parked copy with a completion is acknowledged once its event is complete", async () => {
   const env = setupConsumer();
   const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&of=orders+a&result=&due=1";
@@ -63,6 +65,7 @@ test.each([false, true])("a shutdown names an interrupted event: hideEventIds %s
   expect([env.logCount("warifu claims explain --consumer=orders "), env.logCount("secret") === 0]).toEqual([1, hideEventIds]);
 });
 
+// The default drainTimeoutMs is 25 s. The warning is logged once, while the handler still runs.
 test.each([[24, 0], [45, 1]])("handlers that take %i s cause %i warnings about drainTimeoutMs", async (seconds, warnings) => {
   const env = setupConsumer(() => sleep(seconds * 1000));
   env.broker.expires = false;

@@ -4,6 +4,7 @@ import { Batch } from "../../src/consumer/batch.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { advanceSeconds, numberedIds, setupConsumer } from "./setup.js";
 
+// A function in the consumer's options can throw `unavailable` when its own dependency is down. The loop must then wait.
 beforeEach(() => void vi.useFakeTimers());
 
 /** Returns a function that resolves to its argument, after it has reported an outage for `seconds`. */
@@ -26,13 +27,13 @@ const functions = Object.entries({
   around: (down: Down) => ({ around: <T>(_: Message, run: () => Promise<T>) => down(0).then(run) }),
 } satisfies Record<string, (down: Down) => Partial<ConsumerOptions>>);
 
-test.each(functions)("an unavailable %s pauses the loop", async (_, options) => {
+test.each(functions)("an unavailable %s function pauses fetching, and every message later runs in order", async (_, options) => {
   const env = setupConsumer();
   env.broker.expires = false;
   env.broker.send(numberedIds("e", 150), { key: "k" });
   const { consumer } = env.start(options(downFor(120)));
   await advanceSeconds(60);
-  expect(consumer.stats().received).toBeLessThan(41);
+  expect(consumer.stats().received).toBeLessThan(41); // far fewer than the 150 that were sent
   expect(env.logCount("fetching paused until a configured function")).toBe(1);
   env.expectEffects([]);
   await advanceSeconds(70);
@@ -43,7 +44,7 @@ test.each(functions)("an unavailable %s pauses the loop", async (_, options) => 
 test.each(functions)("restarts lose nothing while %s is unavailable", async (_, options) => {
   const env = setupConsumer();
   const given = options(downFor(60));
-  env.broker.limit = 3;
+  env.broker.limit = 3; // the broker drops a message after 3 deliveries, and there are 8 restarts
   env.broker.send(["a", "b"]);
   for (let n = 0; n < 8; n++) {
     const { controller, ended } = env.start(given);
@@ -55,7 +56,7 @@ test.each(functions)("restarts lose nothing while %s is unavailable", async (_, 
   env.expectDeadLetters([]);
 });
 
-test.each(functions)("a batch leaves its messages while %s is unavailable", async (_, options) => {
+test.each(functions)("a batch fails its messages without a run while %s is unavailable", async (_, options) => {
   const env = setupConsumer();
   env.broker.send(["a", "b"]);
   const deliveries = env.broker.queues.source.map((message) => ({ message, orderKey: "", position: message.id }));
@@ -96,6 +97,7 @@ test("a function that is unavailable for one message delays no others", async ()
 
 test("an unavailable lookup keeps its message in order", async () => {
   const env = setupConsumer();
+  // Under HOLD, the expired lease puts "a" in doubt. The recovery lookup, which can resolve that, is down for 120 s.
   env.server.consumer("orders", { hold: true });
   await env.claimElsewhere("a");
   const down = downFor(120);

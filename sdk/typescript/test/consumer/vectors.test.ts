@@ -24,6 +24,7 @@ test.each(traces)("%s: %s", (file, _, text) => {
   }
 });
 
+// The loop stores its own state, such as crash counts, as events. Workers of both SDKs must derive the same IDs for them.
 test("the bookkeeping events have the Go SDK's names", () => {
   const { event_id: id, root, attempt, number, digest, names } = JSON.parse(read("bookkeeping.json")) as {
     event_id: string;

@@ -53,6 +53,7 @@ test.each(["busy", "quiet"])("failing claims of one event do not pause a %s queu
   env.expectEffects(numberedIds("e", 50));
 });
 
+// Up to 4,096 messages or 64 MiB may wait, beside the 16 of the default concurrency. Columns: body size and messages held.
 test.each([
   [0, 4096 + 16],
   [1 << 20, 64 + 16],

@@ -4,7 +4,9 @@ import { sleep } from "../../src/runtime/clock.js";
 import { simulateCrashes, crashMarkerId } from "./crashes.js";
 import { advanceSeconds, LogEntry, setupConsumer } from "./setup.js";
 
-// A wrapper is an application's MessageHandler that delegates to the SDK's. Crash detection must work through it.
+// A wrapper is an application's MessageHandler that delegates to the SDK's. Crash detection must work through it: an event
+// that was running in a crash runs alone, and after three crashes it is parked (moved to a retry queue). The crash marker is
+// a record that the worker claims while such an event runs.
 beforeEach(() => void vi.useFakeTimers());
 
 test.each([1, 2])("a wrapper runs two events of a message at once after %i crashes", async (crashes) => {
@@ -20,18 +22,20 @@ test.each([1, 2])("a wrapper runs two events of a message at once after %i crash
   env.start({ handler: { ...inner, handle } });
   await advanceSeconds(60);
   expect(["a", "receipt"].map((id) => env.server.lookup("orders", id).state)).toEqual(["COMPLETED", "COMPLETED"]);
-  env.expectEffects(["a", "a"]);
+  env.expectEffects(["a", "a"]); // the handler records the message's ID for both events
 });
 
 test("a call that outlives its wrapper still sees the earlier lease expiry as a takeover", async () => {
   const env = setupConsumer();
   await simulateCrashes(env, 1, ["a"]);
   const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
+  // Attempt 1 crashed. Attempt 2 is released here, so the server alone would report no expired lease to attempt 3.
   const [second] = await Promise.all([env.client.claim({ consumer: "orders", id: "a", digests }), advanceSeconds(0.1)]);
   if (second.decision === "GRANTED") await Promise.all([env.client.release(second.grant), advanceSeconds(0.1)]);
   const seen: unknown[] = [];
   const inner = withService(env.client, (_, grant) => void seen.push(grant));
   const handle = vi.fn<MessageHandler["handle"]>((call) => inner.handle(call));
+  // The first call returns before it starts the SDK's handler.
   handle.mockImplementationOnce((call) => {
     void sleep(1).then(() => inner.handle(call));
     return Promise.resolve({ outcome: "IN_PROGRESS" });
@@ -72,7 +76,7 @@ test("crash detection follows the event ID that a wrapper claims", async () => {
 
 test("a last delivery is parked if its adapter throws while it is identified", async () => {
   const env = setupConsumer();
-  env.broker.limit = env.broker.firstCount = 3;
+  env.broker.limit = env.broker.firstCount = 3; // the message arrives at the broker's delivery limit
   const entry = new LogEntry(1, "t");
   entry.stamp = () => {
     throw new Error("no stamp");
@@ -80,5 +84,5 @@ test("a last delivery is parked if its adapter throws while it is identified", a
   env.broker.send(["a"], { raw: entry });
   env.start({ id: ({ raw }) => String((raw as LogEntry).offset) });
   await advanceSeconds(10);
-  expect(env.broker.forwards).toBe(1);
+  expect(env.broker.forwards).toBe(1); // the parked copy
 });

@@ -5,6 +5,7 @@ import type { RoundTrip } from "../../src/transport/breaker.js";
 import fc from "../fast-check.js";
 
 // Tests the circuit breaker. It opens after a second of failed round trips, and then admits only occasional probe claims.
+// A claim calls `admit`, which returns 0 or a retry delay, and then `begin`. Completions bypass it with `beginAlways`.
 const secondMs = 1000;
 const [probeIntervalMin, probeIntervalMax, probeTimeout] = [250, 1500, 500];
 const epsilon = 0.001;
@@ -207,7 +208,7 @@ it("other failures do not postpone the next probe", () => {
   harness.now += probeIntervalMax;
   harness.breaker.beginAlways().failed();
   const fast = probeAfter("a failed completion");
-  harness.now += probeIntervalMin - 1; // the next probe is due after probeFirst
+  harness.now += probeIntervalMin - 1; // just before the next probe is due
   fast.failed();
   harness.now += 1;
   const older = probeAfter("a failure within the interval");
@@ -229,6 +230,7 @@ it("while open, each probe admits one round trip, with a short timeout if anothe
   expect([closedTrip.refused, closedTrip.limitMs]).toEqual([false, 0]);
   harness.at(2 * secondMs, outage);
   expect(harness.breaker.begin().refused).toBe(true);
+  /** Starts a probe, and checks its timeout. A limit of 0 means the normal timeout. */
   const probe = (limitMs: number): RoundTrip => {
     harness.now += 2 * secondMs;
     expect(harness.breaker.admit()).toBe(0);
@@ -255,13 +257,14 @@ it("while open, each probe admits one round trip, with a short timeout if anothe
 });
 
 describe("failures open the breaker, a response closes it, and a cancellation does neither", () => {
+  // Columns: how a round trip ends, whether that opens a closed breaker, and whether it closes an open one.
   const ends = [["responded", false, true], ["failed", true, false], ["canceled", false, false]] as const;
   const begins = {
-    claims: (harness: Breaker): RoundTrip => {
-      harness.admit();
-      return harness.begin();
+    claims: (breaker: Breaker): RoundTrip => {
+      breaker.admit();
+      return breaker.begin();
     },
-    always: (harness: Breaker): RoundTrip => harness.beginAlways(),
+    always: (breaker: Breaker): RoundTrip => breaker.beginAlways(),
   };
   const rows = ends.flatMap(([end, opens, closes]) =>
     Object.entries(begins).map(([kind, begin]) => ({ end, kind, begin, opens, closes })),
@@ -326,6 +329,7 @@ it("of 20,000 claims in 2 s, only the due probes are sent, and the rest get a re
 
 it("in random histories, a response closes the breaker, and probes are limited by elapsed time", () => {
   const draw = fc.double({ min: 0, max: 0.999, noNaN: true });
+  // `what` selects a response (0), a failure (1 to 7) or a claim.
   const step = fc.record({ passed: fc.nat(300), what: fc.nat(19), took: fc.nat(5000), draw });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 400, size: "max" }), (steps) => {
@@ -350,6 +354,7 @@ it("in random histories, a response closes the breaker, and probes are limited b
           if (!trip.refused) trip.canceled();
         }
         if (isOpen(breaker) && !was) [since, trips, due] = [harness.now, 0, harness.now + probeIntervalMin];
+        // The first few intervals are shorter. After them, probes are at least half of the maximum interval apart.
         const limit = 4 + (harness.now - since) / (probeIntervalMax / 2);
         if (isOpen(breaker) && trips > limit) throw new Error(`${String(trips)} trips, want at most ${String(limit)}`);
       }

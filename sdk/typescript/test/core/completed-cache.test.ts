@@ -199,6 +199,7 @@ describe("a cached result", () => {
     }
   });
 
+  // A body above 64 KiB is not cached, and is reported as omitted.
   it.each([[64 << 10, 64 << 10, "NONE"], [(64 << 10) + 1, 0, "BATCH_BUDGET"]])(
     "with a body of %d bytes keeps %d", (length, want, omitted) => {
       const { cache } = setup();
@@ -229,6 +230,7 @@ describe("capacity", () => {
     expect(lookup(cache, key(98))).toBe("NONE");
     expect(lookup(cache, key(20))).toBe("SAME v");
     cache.put(key(99), [], completed(7 * entryBytes));
+    // The new entry takes the space of 8 small ones, so only the entries 28 and 29 remain beside it.
     expect([99, 27, 28].map((i) => cache.has(key(i), strict))).toEqual([true, false, true]);
   });
 
@@ -254,6 +256,7 @@ describe("capacity", () => {
       cost(key(1), [], completed("", hour, { stored })), cost(key(1), [], completed(1)), cost(key(1), [], completed(1001)),
     ];
     const [bare = 0] = costs;
+    // A character costs 2 bytes. The overhead is 48 bytes for a digest, 80 for metadata and 240 for a body.
     expect(costs.map((c) => c - bare)).toEqual([0, 6, 48 + 4, 80 + 4, 240 + 1, 240 + 1001]);
   });
 });
@@ -307,6 +310,7 @@ describe("heap usage", () => {
   };
 
   // Strings are charged two bytes per character, and V8 stores most in one. So the heap may grow by only half the charge.
+  // Columns: name, the number of digests, the body's size, the attempt ID's length and the number of entries.
   it.each([
     ["bare", 0, 0, 0, 4000], ["a digest", 1, 0, 36, 3000], ["digests", 8, 0, 36, 1000],
     ["a short result", 1, 30, 36, 2000], ["a result", 1, 1024, 36, 2000], ["a map that just grew", 0, 0, 0, 4200],

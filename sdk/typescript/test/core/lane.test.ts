@@ -14,6 +14,7 @@ import { Breaker } from "../../src/transport/breaker.js";
 import { NetworkError, StreamLostError } from "../../src/transport/rpc-error.js";
 import type { RPC } from "../../src/transport/rpc.js";
 
+/** `pairs` is whether the transport pairs calls, which it does only for a near server. */
 function setUp(pairs = true, options: ClientOptions = {}) {
   const requests: string[] = [];
   const responders: (() => void)[] = [];
@@ -70,6 +71,7 @@ test("a stuck claim holds a completion back for 50 ms", async () => {
   expect(requests).toEqual(["claim 1", "complete 2"]);
 });
 
+// Columns: name, whether the transport pairs calls, the client's options and the number of claims.
 test.each<[string, boolean, ClientOptions, number]>([
   ["the server is far", false, {}, 1],
   ["the program sets the senders", true, { batching: { senders: 2 } }, 1],

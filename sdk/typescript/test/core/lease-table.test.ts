@@ -90,7 +90,7 @@ it("a full table rejects new keys, still extends its own, and reuses dropped and
   expect(table.add(refused, "b", Infinity), "add after expiry").toBe(true);
   expect(table.holder(refused)?.attemptId).toBe("b");
   expect(table.holder(key(1))).toEqual({ attemptId: "a", leftMs: hour });
-  held = 2;
+  held = 2; // only key(1) and `refused` have not expired
   for (let i = 0; i < keysMax; i++) if (table.add(key(-5 - i), "c", Infinity)) held++;
   expect(held).toBe(keysMax);
 });
@@ -130,8 +130,8 @@ it("in random histories, a key has at most one holder, until its deadline", () =
           table.drop(key(n), attempt);
           if (known?.attempt === attempt) model.delete(n);
         }
-        const { attempt: separator, until = 0 } = model.get(n) ?? {};
-        expect(table.holder(key(n))).toEqual(until > now.ms ? { attemptId: separator, leftMs: until - now.ms } : undefined);
+        const { attempt: holderId, until = 0 } = model.get(n) ?? {};
+        expect(table.holder(key(n))).toEqual(until > now.ms ? { attemptId: holderId, leftMs: until - now.ms } : undefined);
       }
     }),
   );

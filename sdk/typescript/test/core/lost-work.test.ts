@@ -44,6 +44,7 @@ test("lost work is recovered once, even if the request that first checked for it
   stall();
   workerd.recoverLostWork();
   const now = Date.now();
+  // Clearing the timers simulates workerd ending the requests, which stops both the work and the check.
   vi.clearAllTimers();
   vi.setSystemTime(now); // clearing the timers resets the clock
   for (let i = 0; i < 2; i++) {

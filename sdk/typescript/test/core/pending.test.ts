@@ -23,10 +23,12 @@ test("pending completions have a memory limit: bodies are dropped first, and the
   const small = await encodeCompletion({ metadata: { k: "v".repeat(4000) } }, false);
   for (let n = 0; n < 9000; n++) await pending.retain({ ...grant, eventId: String(n) }, n <= 64 ? large : small);
   const retained = ["0", "64", "8999"].map((id) => pending.find({ consumer: "c", id })?.prepared.stored);
+  // Bodies are kept up to 32 MiB, which 64 large entries exceed. Entries are kept up to 64 MiB, which the small ones exceed.
   expect(retained.map((s) => s && [s.omitted, s.body.length])).toEqual([["NONE", 512 << 10], ["TOO_LARGE", 0], undefined]);
 });
 
 // A server delays takeovers for one minute after a lock blocked a completion, so none may wait that long for its turn.
+// `releasing` means that the entries are releases. `least` counts distinct entries, and `most` counts all sends.
 test.each([
   { kind: "OVERLOADED", releasing: false, least: 300, most: 800 },
   { kind: "OVERLOADED", releasing: true, least: 10, most: 20 },

@@ -7,7 +7,10 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-/** A loop whose rounds take 10 ms and return `pauses` in turn. `rounds` holds their start times. */
+/**
+ * A loop whose rounds take 10 ms and return `pauses` in turn. `rounds` holds their start times. After a round, the loop waits
+ * for the fixed `pauseMs`, and then for `interruptibleMs`, which `interrupt` cuts short. It ends when no pause is left.
+ */
 function setup(...pauses: Pause[]) {
   const startMs = Date.now();
   const rounds: number[] = [];

@@ -99,6 +99,7 @@ it("the successes counter changes exactly when a call succeeds", () => {
 it("spend charges the same costs as record", () => {
   const { budget } = setup();
   const spendAll = (op: Op, code = ""): number => Array.from({ length: 30 }).filter(() => budget.spend({ op, code })).length;
+  // The 10 tokens pay for 5 timeouts, which leaves none. The reserve of 5 pays for 2 timeouts and 1 other failure.
   expect([
     spendAll("lookup", timeout), spendAll("lookup"), spendAll("complete", timeout), spendAll("complete"),
   ]).toEqual([5, 0, 2, 1]);
@@ -142,6 +143,7 @@ it("one wave of timeouts every 20 s is retried for free", () => {
     budget.record(0, calls);
     return calls.filter(({ retryable }) => retryable).length;
   });
+  // A wave lasts 500 ms, or the try timeout of 5 s once a call has succeeded. Outside it, the 10 tokens pay for 5 retries.
   expect(retried).toEqual([40, 40, 5, 40, 0, 0, 40]);
 });
 
@@ -158,5 +160,6 @@ it("lets a quiet client retry again long after an outage", () => {
   expect(retried(true)).toBe(0); // the outage may still last
   now += hour;
   budget.record(1, []);
+  // A success has refilled the 10 tokens. Failures with an unknown outcome, as on a dead connection, are retried for free.
   expect([retried(true), retried(false)]).toEqual([10, 20]);
 });

@@ -76,6 +76,7 @@ function setUp(onOpen: (socket: FakeSocket) => void = (socket) => socket.receive
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "Date", "performance"] }));
 afterEach(() => void vi.useRealTimers());
 
+// A client is busy after 8 calls that are each at most a second apart.
 test("only a busy client opens a stream", async () => {
   const { sockets, offer } = setUp();
   for (let second = 0; second < 3; second++) {
@@ -115,6 +116,7 @@ test("a hedge does not use an open stream", async () => {
 });
 
 // Columns: name, what the server does, the two calls' results, and whether the stream stays open.
+// The server sends the response to the second call first.
 test.each<[string, (socket: FakeSocket) => void, unknown[], boolean]>([
   ["both succeed", (s) => s.receive(message(2), message(1)), [1, 2], true],
   ["the responses come apart", (s) => [2, 1].forEach((n) => s.receive(message(n))), [1, 2], true],
@@ -160,6 +162,7 @@ test("calls are paired only if the round trip, less the server's own time, is sh
   for (const [roundTripMs, pairs] of [[30, false], [22, true]] as const) {
     const result = call();
     vi.advanceTimersByTime(roundTripMs);
+    // The server reports that it took 20 ms, which leaves 10 ms or 2 ms for the network.
     socket.receive(frame(frameKind.elapsed, 0, 0, 20_000 >> 8, 20_000 & 255), message(1));
     expect([await result, pool.pairs]).toEqual([1, pairs]);
   }
@@ -205,6 +208,7 @@ test("a failed HTTP call closes the idle streams", async () => {
   expect([await held, await failed, busy.open]).toEqual([1, "unavailable", false]);
 });
 
+// The call waits for at most 2.5 s.
 test.each([
   { opensAfterMs: 2000, expected: 1 },
   { opensAfterMs: 2501, expected: "HTTP" },
@@ -226,6 +230,7 @@ test.each([
   expect(await retry).toBe(expected);
 });
 
+// After a refusal, the delay starts at 30 s and grows fourfold up to an hour.
 // Columns: name, how each upgrade ends, the test's length, the seconds at which sockets open, and the number of warnings.
 test.each<[string, (socket: FakeSocket) => void, number, number[], number]>([
   ["refused", (s) => s.listener.onClose(new Error("502")), 7000, [0, 30, 150, 630, 2550, 6150], 1],

@@ -147,7 +147,7 @@ describe("headers", () => {
 const options = { backend: new MemoryBackend(), consumer: "orders", principal: () => "acme" };
 
 it("stored headers that exceed the metadata limit lose the longest one", () => {
-  const settings = settingsOf(options, 999);
+  const settings = settingsOf(options, 999); // 999 is the highest status that the framework can send
   const headers = new Map([
     ["Location", [`/${"l".repeat(500)}`]],
     ["X-Long", ["l".repeat(2900)]],
@@ -172,6 +172,7 @@ it.each(["text/plain\r\nx", "text/\x00", "text/\x7f", "text/\xff", "t".repeat(25
   },
 );
 
+// RELEASED lets a retry run. STORED and REJECTED replay the response. LEFT keeps the lease, because the outcome is unknown.
 it("a status stores, rejects or releases the key as it does in Go", () => {
   const rules = (serverErrors: ServerErrors) => ({ serverErrors, finalStatuses: [], retryStatuses: [] });
   for (const status of [401, 403, 408, 409, 425, 429]) expect(keyAction(status, rules("REPLAY"))).toBe("RELEASED");

@@ -41,6 +41,7 @@ async function urlOf(starting: Promise<Running>): Promise<string> {
   return running.url;
 }
 
+/** Returns the first code block of this language on a page of the docs. */
 function blockOf(page: string, language: string): string {
   return readFileSync(join(root, "../../docs", page), "utf8").split(`\`\`\`${language}\n`)[1]!.split("```")[0]!;
 }
@@ -82,6 +83,7 @@ it("the guide's receiver has ten lines, and shares its replies with a Go receive
   const message = { MessageSid: "SM1", Body: "é & more" };
   expect(await fromTwilio(guide, "/sms?shop=1", { ...message, Body: "forged" }, "wrong")).toBe(403);
   for (const url of [guide, guide, go]) expect(await fromTwilio(url, "/sms?shop=1", message)).toBe(thanks);
+  // The Go receiver handles SM2 first, so both receivers must send its reply.
   for (const url of [go, guide]) expect(await fromTwilio(url, "/sms", { MessageSid: "SM2" })).toBe("<Response><Say>Go</Say></Response>");
 });
 
@@ -92,8 +94,10 @@ it("the proxy runs each of Twilio's events once", async () => {
   const status = (MessageStatus: string) => fromTwilio(url, "/sms/status", { MessageSid: "SM1", MessageStatus });
   const step = (token: string) => fromTwilio(url, "/voice", { CallSid: "CA1" }, secret, { "I-Twilio-Idempotency-Token": token });
   const message = (Body: string, token = secret) => fromTwilio(url, "/sms", { MessageSid: "SM1", Body }, token);
+  // A wrong signature does not use up the ID. A later forgery of a handled ID gets an empty success, not the stored reply.
   expect([await message("forged", "wrong"), await message("hi", "stale")]).toEqual([403, 403]);
   expect([await message("hi"), await message("hi"), await message("forged", "wrong")]).toEqual(["effect 1", "effect 1", ""]);
+  // Each status of a message is its own event, and so is each idempotency token of a call.
   expect([await status("sent"), await status("delivered"), await status("sent")]).toEqual(["effect 2", "effect 3", "effect 2"]);
   expect([await step("a"), await step("b"), await step("a")]).toEqual(["effect 4", "effect 5", "effect 4"]);
 });
@@ -151,6 +155,7 @@ it.each([
   const [event, forgery] = [`{"event_id":"Ev${rejectStatus}"}`, `{"event_id":"Ev${rejectStatus}","forged":1}`];
   expect([await send(json, forgery, "wrong"), await send(form, command, "wrong")]).toEqual([rejectStatus, rejectStatus]);
   expect([await send(json, event), await send(json, event, secret, { "X-Slack-Retry-Num": "1" })]).toEqual(["effect 1", "effect 1"]);
+  // These requests have no event ID, so each one runs.
   expect(await send(json, '{"type":"url_verification","challenge":"c"}')).toBe("effect 2");
   expect([await send(form, command), await send(form, command)]).toEqual(["effect 3", "effect 4"]);
 });

@@ -19,6 +19,7 @@ import { type HandlerResponse, type Options, routedApps } from "./routed-apps.js
 let dev: DevServer;
 let client: Client;
 
+// released.json has a record as an earlier release of the SDK stored it, for the key "released".
 beforeAll(async () => {
   dev = await startDev();
   client = createClient({ url: dev.url, apiKey: dev.apiKey });
@@ -46,6 +47,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
       const outcome = `${String(statusCode)}${"idempotent-replayed" in headers ? " replay" : ""}`;
       return { outcome, headers, eventId: String(headers["idempotency-event-id"]), body: (await response.toArray()).join("") };
     };
+    /** Sends the requests in turn with the same key, and returns each status, with " replay" if the response was replayed. */
     const outcomes = async (...requests: Record<string, string>[]): Promise<string[]> => {
       const all = [];
       for (const { path, ...headers } of requests) all.push((await post(headers, path)).outcome);
@@ -98,7 +100,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     expect((await post()).headers["www-authenticate"]).toBe('Bearer error="invalid_token"');
   });
 
-  it("a second claim separates one user's organizations, and previous keeps the earlier keys", async () => {
+  it("a second JWT claim separates one user's organizations, and the previous option still finds earlier keys", async () => {
     const secret = Buffer.alloc(32, 1);
     const member = async (org: string) =>
       ({ Authorization: await new SignJWT({ sub: "ann", org }).setProtectedHeader({ alg: "HS256" }).setExpirationTime("1h").sign(secret) });
@@ -129,6 +131,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     expect(await outcomes({}, {})).toEqual(["303", "303 replay"]);
   });
 
+  // The requests go to /orders/17, /orders/17/ and /orders/17 again.
   it.each([
     ["keep", ["308", "201", "308 replay"]],
     ["strip", ["308", "201", "201 replay"]],
@@ -158,7 +161,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
     ["the app's own trailing slash", { trailingSlash: "append" }],
     ["changed settings", changed],
     ["changed settings and a backend without lookup", { ...changed, backend: withoutLookup }],
-  ])("a response stored by the release replays with %s", async (_, change) => {
+  ])("a response that an earlier release stored replays with %s", async (_, change) => {
     const { post, outcomes } = await setup(change, "released");
     expect(await post({}, "/orders/17/")).toMatchObject({ outcome: "201 replay", eventId: released.id, body: "paid", headers: { location: "/receipts/1" } });
     expect((await post({}, "/orders/17/", "other")).outcome).toBe("422");
@@ -192,9 +195,11 @@ it("remembers a bounded number of preflights, and forgets an origin that the app
   const headers = { Origin: "https://shop.test", "Access-Control-Request-Method": "POST" };
   const send = async (method: string, n: number) =>
     (await handler(new Request(`http://api.test/${n}`, { method, headers }))).headers.has("access-control-allow-origin");
+  // The cache holds 1,024 preflights, so the last one evicts /0.
   for (let n = 0; n <= 1024; n++) await send("OPTIONS", n);
   allowed = {};
   await send("OPTIONS", 2);
+  // These POSTs have no key, so the middleware responds itself. Only POST /1 still has a preflight that allows the origin.
   expect(await Promise.all([send("POST", 0), send("POST", 1), send("POST", 2), send("PATCH", 1)])).toEqual([false, true, false, false]);
 });
 

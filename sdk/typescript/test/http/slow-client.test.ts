@@ -67,6 +67,7 @@ it.each<[string, (o: { backend: MemoryBackend; slowClientTimeoutMs: number }) =>
   const url = await serve(await build({ backend, slowClientTimeoutMs: 1000 }));
   const stalled = await startRequest(url).response;
   const receivedAll = finished(stalled).then(() => true, () => false);
+  // The run must end although the client reads nothing. A retry gets the replay, and the stalled response is cut off.
   await waitUntil(() => backend.running.size === 0);
   expect((await post(url)).headers.get("idempotent-replayed")).toBe("true");
   stalled.resume();

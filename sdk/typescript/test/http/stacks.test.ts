@@ -58,7 +58,7 @@ describe("NestJS", () => {
     expect((await post(url, { body: '{"n":2}', headers: json })).status).toBe(422);
   });
 
-  it("without rawBody, the console names the fix", async () => {
+  it("without rawBody, the request fails and the logged error names the fix", async () => {
     const warn = vi.spyOn(console, "warn").mockImplementation(() => undefined);
     const create = vi.fn();
     @Controller("orders")
@@ -194,6 +194,7 @@ it("doJSON's codec gives a duplicate the first caller's type", async () => {
     const outcome = await doJSON(client, event, handler, { codec });
     expect([outcome.result.decision, outcome.is === "VALUE" && outcome.value]).toStrictEqual([decision, value]);
   }
+  // A value that cannot be encoded still completes the event, so the handler runs once for each of the two events.
   const broken = { ...codec, encode: (): unknown => { throw new RangeError("no"); } };
   for (let i = 0; i < 2; i++) expect((await doJSON(client, { ...event, id: "broken" }, handler, { codec: broken })).is).toBe("NO_RESULT");
   expect(handler).toHaveBeenCalledTimes(2);

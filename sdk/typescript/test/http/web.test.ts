@@ -140,7 +140,7 @@ describe("handlers", () => {
     expect(await (await idempotent(options({ backend: retryingBackend() }), handler)(post())).text()).toBe("2 x");
     const streamed = await idempotent(options({ backend: retryingBackend(), responseBytesMax: 1 }), handler)(post());
     await expect(streamed.text()).rejects.toThrow();
-    expect(runs).toBe(3);
+    expect(runs).toBe(3); // 2 runs for the buffered response, and 1 for the streamed one
   });
 
   it("behind two stacked middlewares are claimed once", async () => {

@@ -18,7 +18,9 @@ const vectors = JSON.parse(readFileSync(new URL("webhooks.json", vectorsFolder),
 };
 // Tests the webhook receiver's presets for GitHub and other senders, and its memory and log limits.
 const consumer = "orders-api";
-// The event IDs and digest that the previous release stores for the delivery "d-1".
+// The event IDs and digest that the previous release stores for the delivery "d-1". GitHub sends one delivery ID to each of a
+// repository's hooks. The first hook claims `id`, and another hook gets `second_id`.
+// `github(hook, body)` posts that delivery, and returns the status and the number of handler runs so far.
 const previousRelease = vectors.github.receiver;
 const eventOf = (id: string, d: Digest = previousRelease) =>
   ({ consumer, id, digests: [{ scheme: d.scheme, value: Buffer.from(d.digest, "hex") }] });
@@ -54,6 +56,7 @@ afterEach(() => vi.restoreAllMocks());
 
 it("runs two hooks that share a delivery ID once each, beside an older receiver", async () => {
   const { server, client, handle, github } = setup();
+  // While hook 1 runs, an older receiver and a duplicate must wait, but hook 2 runs.
   handle.mockImplementationOnce(async () => {
     expect((await server.client().claim(eventOf(previousRelease.id))).decision).toBe("IN_PROGRESS");
     expect([await github("1"), await github("2")]).toEqual([[409, 1], [200, 2]]);
@@ -64,6 +67,7 @@ it("runs two hooks that share a delivery ID once each, beside an older receiver"
   ]) {
     expect((await client.claim(event)).decision).toBe("DUPLICATE");
   }
+  // Forgetting hook 1's record lets only hook 1 run again.
   server.forget(consumer, previousRelease.id);
   expect([await github("2"), await github("1")]).toEqual([[200, 2], [200, 3]]);
 });
@@ -73,6 +77,7 @@ it("does not repeat a delivery that the previous release claimed", async () => {
   server.consumer(consumer, { hold: true });
   await server.client().claim(eventOf(previousRelease.id));
   expect(await github("1")).toEqual([409, 0]);
+  // Under HOLD, the expired lease puts the event in doubt until an operator resolves it.
   server.clock.advance(60_000);
   expect(await github("1")).toEqual([409, 0]);
   server.resolveDone(consumer, previousRelease.id, {});
@@ -134,6 +139,7 @@ it("bounds the log, and keeps bodies out of it", async () => {
   await post({ "Content-Length": "99999999" }, "x");
   advance(60_000);
   await post({}, "x");
+  // Each kind of rejection is logged 60 times a minute. The next minute's line reports the other 40.
   expect(["caller-unknown", "body-too-large", "suppressed: 40", "canary"].map(logged)).toEqual([61, 1, 1, 0]);
 });
 
@@ -150,6 +156,7 @@ it("makes a burst wait for memory, and verifies large bodies in turn", async () 
   const done = deferred();
   handle.mockReturnValue(done.promise);
   const deliver = (id: number) => post(signed("", "", String(id)), new Uint8Array(12 << 20));
+  // The budget of 64 MiB holds five bodies of 12 MiB. The sixth waits for 30 s, and then gets 503.
   const burst = [1, 2, 3, 4, 5, 6].map(deliver);
   await waitUntil(() => handle.mock.calls.length === 5);
   advance(30_000);
@@ -174,6 +181,7 @@ it("evicts stalled uploads to free memory for a delivery", async () => {
     await stalled.promise;
   }
   expect(await github("1")).toEqual([200, 1]);
+  // After 4 s, a stalled upload must give up its memory. It gets 503, and the others later get 403 for their missing signature.
   advance(4000);
   expect(await post(signed("1", body, "d-2"), body)).toEqual([200, 2]);
   hangUp.resolve();
@@ -225,6 +233,7 @@ it("checks the retention after an outage, without delaying a delivery", async ()
   const advance = stopClock();
   expect(await github("1")).toEqual([200, 1]);
   timeout.resolve();
+  // The warning repeats once an hour.
   for (const warnings of [1, 2]) {
     await github("1");
     await github("1");

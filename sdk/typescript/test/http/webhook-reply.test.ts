@@ -32,6 +32,7 @@ function setup(change: Partial<ResponderOptions> = {}) {
     const response = await send(...request);
     const text = await response.text();
     return [response.status, /PROBLEMS\.md#([\w-]+)/.exec(text)?.[1] ?? text, respond.mock.calls.length];
+  // A problem response has a link to PROBLEMS.md, whose fragment is the problem's name.
   };
   return { client, options, respond, send, post };
 }

@@ -142,6 +142,7 @@ describe.each([["their own schema", ownSchema], ["the default names", defaults]]
       await setUp(tables);
       const before = await indexes();
       await migrate(tables === defaults);
+      // The tool has created its own table. The indexes, the inbox record and the outbox row must still exist.
       await pool.query("SELECT id FROM orders");
       expect(await indexes()).toEqual(before);
       expect((await tables.inbox.run(pool, event, () => undefined)).decision).toBe("DUPLICATE");
@@ -156,7 +157,7 @@ describe.each([["their own schema", ownSchema], ["the default names", defaults]]
     await setUp(tables);
     const before = await indexes();
     for (const table of Object.values(tables === defaults ? ownSchema : defaults)) {
-      await expect(table.createTables(pool)).rejects.toMatchObject({ code: "42P07" });
+      await expect(table.createTables(pool)).rejects.toMatchObject({ code: "42P07" }); // duplicate_table
     }
     expect(await indexes()).toEqual(before);
   });

@@ -51,6 +51,7 @@ describe("library-specific cases", () => {
     expect(await fixture.effectsAndRecordCount()).toEqual([["e"], 1]);
   });
 
+  // Inserting these IDs causes a unique violation (23505), at once or at the commit. 25P02 means an aborted transaction.
   test.each(["raise 23505", "defer 23505"])("Knex's commit() throws after %s", async (id) => {
     const library = await libraries["Knex"]!(fixture.connection);
     onTestFinished(() => library.close().then(ignore));

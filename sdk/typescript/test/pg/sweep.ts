@@ -21,6 +21,7 @@ export function sweepTests(open: OpenShop): void {
       await shorterRetention.sweep(shop.pool, 2),
     ]).toEqual([2, 1, 0]);
     expect([await deliverTo(longerRetention, "E4"), await deliverTo()]).toEqual(["DUPLICATE", "GRANTED"]);
+    // Five granted deliveries took one each from the stock of 100. The records of E4 and the new E1 remain.
     await shop.expectQuantityAndRecords(95, 2);
     for (const limit of [0, -1, 1.5, 10_001]) {
       await expect(shorterRetention.sweep(shop.pool, limit)).rejects.toMatchObject({ kind: "INVALID", field: "limit" });
@@ -33,7 +34,7 @@ export function sweepTests(open: OpenShop): void {
     await shop.ageRecordsByADay();
     const stop = new AbortController();
     const running = newInbox().runSweeper(shop.pool, { signal: stop.signal });
-    await waitUntil(async () => (await shop.state())[1] === 0);
+    await waitUntil(async () => (await shop.state())[1] === 0); // the number of records
     stop.abort();
     await running;
   });
