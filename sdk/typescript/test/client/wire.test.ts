@@ -112,6 +112,13 @@ function outcomeOf(work: () => unknown): unknown {
   }
 }
 
+/** The decoder rejects bad data with a plain Error, and TextDecoder with a coded one. Any other error is a bug. */
+function isCrash(outcome: unknown): boolean {
+  if (!(outcome instanceof Error)) return false;
+  const invalidText = "code" in outcome && outcome.code === "ERR_ENCODING_INVALID_ENCODED_DATA";
+  return outcome.name !== "Error" && !invalidText;
+}
+
 /** Returns every string in a message, in order. */
 function textsOf(value: unknown): string[] {
   if (typeof value === "string") return [value];
@@ -177,12 +184,12 @@ describe("the SDK decodes the same values as protobuf-es", () => {
   });
 
   // The values are not compared: protobuf-es coerces a field of the wrong wire type, and the SDK skips it as unknown.
-  test.each(readers)("%s: a corrupt byte gives a message or an error", (_, schema, read) => {
+  test.each(readers)("%s: a corrupt byte gives a message or a decoding error, and never a crash", (_, schema, read) => {
     const whole = messageArbitrary(schema).map((init) => toBinary(schema, create(schema, init)));
     fc.assert(
       fc.property(whole, fc.nat(), fc.nat({ max: 255 }), (bytes, at, value) => {
         const corrupt = bytes.map((b, i) => (i === at % bytes.length ? value : b));
-        expect(outcomeOf(() => decodeWithSdk(read, corrupt))).toBeInstanceOf(Object);
+        expect(outcomeOf(() => decodeWithSdk(read, corrupt))).not.toSatisfy(isCrash);
       }),
       { numRuns },
     );
