@@ -27,6 +27,7 @@ test("Go and TypeScript produce identical digests and errors for the vectors and
     linesOf(more),
   ]);
   const theirs = go.trimEnd().split("\n");
+  // There is one line for each random document, and the vector files add more than 200.
   expect(ours.length).toBeGreaterThan(count + 200);
   // Show the first few differing lines. Then compare the whole output, which also checks the order.
   const firstMissing = (lines: string[], others: string[]): string[] => lines.filter((l) => !others.includes(l)).slice(0, 3);

@@ -1,3 +1,5 @@
+/** A Go worker and a TypeScript worker share a server. A command's `grant` is a name under which its worker keeps a grant. */
+
 import { Buffer } from "node:buffer";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type DevServer, startDev } from "../../src/testing/dev.js";
@@ -70,6 +72,7 @@ describe.each([
   });
 
   test("a digest scheme can be migrated by sending both versions", async () => {
+    // Version 2 of the scheme excludes /sent_at, which is the only member that the later delivery changes.
     const event = newEvent();
     await first().send({ ...event, op: "do", versions: [1, 2], ...result });
     const later = { ...event, op: "claim", content: equivalentJson[1].replace("1.0", "2") } as const;
@@ -126,6 +129,7 @@ describe.each([
       last = fenceOf(claimed);
       expect(await worker.send({ ...event, op: "release", grant: String(attempt) })).toEqual({});
     }
+    // `first` held the odd attempts and `second` the even ones. Attempt 6 has superseded them.
     const refused = await first().send({ ...event, op: "complete", grant: "3", ...result });
     expect(refused).toMatchObject({ error: "STALE", not_applied: true });
     expect(await second().send({ ...event, op: "complete", grant: "4", ...result })).toEqual(refused);

@@ -49,6 +49,7 @@ test("random bytes either throw DigestError or canonicalize to the value that JS
     }),
     { numRuns },
   );
+  // Enough documents must be accepted, or the comparison above proves little.
   expect(accepted).toBeGreaterThan(numRuns / 10);
 });
 

@@ -4,6 +4,8 @@ import * as digest from "../../src/digest/index.js";
 import { fromValue } from "../../src/digest/value.js";
 import { hexOf } from "./cases.js";
 
+// `digest.value` and `digest.json` take a schema name and a version, and then the content to hash.
+
 async function hexOfValue(value: unknown): Promise<string> {
   return hexOf((await digest.value("test", 1, value)).value);
 }
@@ -126,6 +128,7 @@ describe("error messages do not leak the document's values", () => {
   });
 });
 
+// A scheme defines which members are hashed. A set hashes with several schemes, so that a consumer can migrate between them.
 describe("a set of schemes", () => {
   const older = digest.createScheme({ schema: "test", version: 1 });
   const newer = digest.createScheme({ schema: "test", version: 2, exclude: ["/sent"] });

@@ -1,3 +1,5 @@
+/** Runs the cases of sdk/vectors, which every SDK shares. A scheme selects the members of a JSON document that are hashed. */
+
 import { describe, expect, test } from "vitest";
 import * as digest from "../../src/digest/index.js";
 import {

@@ -1,4 +1,8 @@
-/** Tests failing open: when the server is unavailable, the client runs the handler unprotected and journals the run. */
+/**
+ * Tests failing open: when the server is unavailable, the client runs the handler unprotected, without a grant. It logs the run
+ * in a local journal, and reconciles it by reporting it to the server later. `client.unprotected()` counts the runs whose
+ * handlers are running (`open`), and those that have yet to be reconciled (`waiting`). A `local` decision is the client's own.
+ */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -66,6 +70,7 @@ test.each([
 describe("the handler's outcome decides what is journaled and reconciled", () => {
   const body: Completion = { body: "42", contentType: "text/plain", metadata: { k: "v" } };
   const oops = new Error("oops");
+  // Columns: name, handler, the reported evidence (undefined if no run is reported), the reported outcome, and the error of `do`.
   test.each<[string, Handler, pb.Evidence | undefined, pb.Outcome | undefined, unknown]>([
     ["succeeded", () => body, pb.Evidence.RAN, pb.Outcome.SUCCEEDED, undefined],
     ["rejected", () => { throw reject(body); }, pb.Evidence.RAN, pb.Outcome.REJECTED, undefined],
@@ -138,6 +143,7 @@ test("a body above the consumer's limit is omitted from local replays and from r
   expect(large?.resultSha256).toHaveLength(32);
 });
 
+// `record` claims and completes an event in one call. It runs no handler, so the client cannot know whether the caller acted.
 test("a one-shot record during an outage is reconciled as MAY_HAVE_RUN", async () => {
   const { client, fake } = await setupFailOpen();
   fake.down();
@@ -299,6 +305,8 @@ describe("a caller-supplied attempt ID", () => {
 });
 
 describe("an UNPROTECTED decision from the server runs the handler unless the client is FAIL_CLOSED", () => {
+  // Columns: the client's failure policy (AS_DECLARED follows the consumer's), whether it has the consumer's policy, and
+  // whether the handler runs.
   test.each([
     ["AS_DECLARED", true, true],
     ["AS_DECLARED", false, true],
@@ -328,6 +336,7 @@ describe("an UNPROTECTED decision from the server runs the handler unless the cl
 test("a full journal fails closed, also in its requests to the server, until space is freed", async () => {
   const { client, fake } = await setupFailOpen({ journal: memoryJournal({ bytesMax: 64 << 10 }) });
   fake.down();
+  // Fill the journal with open runs.
   const grants: UnprotectedGrant[] = [];
   let full: WarifuError | undefined;
   while (full === undefined && grants.length < 1000) {
@@ -347,6 +356,7 @@ test("a full journal fails closed, also in its requests to the server, until spa
   await advanceTime(10_000); // the breaker probes
   expect((await client.claim(event("while full"))).decision).toBe("GRANTED");
   expect(fake.failClosedClaims.has("while full")).toBe(true);
+  // Releasing the runs frees their space.
   for (const grant of grants) await client.release(grant);
   fake.down();
   await claimUnprotected(client, event("room again"));
@@ -380,6 +390,7 @@ test("an unprotected run is a local duplicate until it is reconciled", async () 
   expect(await client.claim(event("e"))).toMatchObject({ decision: "DUPLICATE", local: false });
 });
 
+// A server whose store is down journals each claim that it lets run unprotected. These claims would not run.
 test("claims for locally known events request FAIL_CLOSED, so that the server journals no false run", async () => {
   const { client, fake } = await setupFailOpen();
   await client.do(event("done"), () => undefined);

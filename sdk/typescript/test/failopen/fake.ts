@@ -30,6 +30,7 @@ interface FakeRecord {
 
 type Fault = (rpc: string, signal: AbortSignal) => void | Promise<void>;
 
+/** The error of an older server, which does not support releasing a claim through Reconcile. */
 const predatesAbandoning = create(ItemErrorSchema, { code: "invalid_argument", info: { reason: Reason.INVALID_FIELD, field: "ran_at" } });
 
 export class FakeServer {
@@ -242,6 +243,7 @@ export class FakeServer {
     return out;
   }
 
+  /** Decides how a run that happened without a grant relates to the stored record, and records it if there is no conflict. */
   private settle(item: pb.ReconcileItem): pb.ReconcileAnswer {
     this.reconciledRuns.push(clone(pb.ReconcileItemSchema, item));
     const { consumer, eventId, attemptId, completion } = item;

@@ -31,13 +31,16 @@ test("the file format matches the golden bytes, and a newer version is rejected"
   ];
   const frame = frameOf(nonce, changes);
   const file = Buffer.concat([headerOf(nonce, 32), frame]);
+  // Header: magic, version, checksum, nonce, durable length and padding. Frame: checksum, nonce and body length.
+  // Body: two puts (01, ID, length, data) and a removal (02, ID).
   expect(file.toString("hex")).toBe(
     "574152494655" + "4a" + "01" + "e8b28fb61a700898" + "0123456789abcdef" + "20000000" + "00000000" +
       "3e90e8266435e149" + "0123456789abcdef" + "25000000" +
       "01" + "0100000000000000" + "02000000" + "6162" + "01" + "0200000000000000" + "00000000" + "02" + "0100000000000000",
   );
+  // Entry 2's data follows the header (32), the frame's header (20), the first put (15) and its own put's header (13).
   expect([...scan(file).live]).toEqual([[2, { at: 32 + 20 + 15 + 13, length: 0 }]]);
-  file.writeUInt8(2, 7);
+  file.writeUInt8(2, 7); // byte 7 is the version
   expect(() => scan(file)).toThrow("newer version");
 });
 
@@ -95,7 +98,7 @@ test("a flipped bit fails the open, except in the last write, which is dropped",
 
 test("a corrupt file is left unchanged, and the error explains how to recover", async () => {
   const { file } = await writeSampleJournal();
-  file.writeUInt8(file.readUInt8(60) ^ 1, 60);
+  file.writeUInt8(file.readUInt8(60) ^ 1, 60); // inside the first frame, which starts at byte 32
   const disk = MemoryDisk.of(path, file);
   await expect(recoverEntries(disk)).rejects.toThrow(/DAMAGED: dir\/runs.journal: .*at byte 32; move the directory aside/);
   expect(disk.crashImages(path).after).toEqual(file);
@@ -104,6 +107,7 @@ test("a corrupt file is left unchanged, and the error explains how to recover", 
 test("after a close or a compaction, a damaged last frame is corruption rather than a torn tail", async () => {
   const { file } = await writeSampleJournal();
   const disk = MemoryDisk.of(path, file);
+  // Opening a journal compacts it. Closing it appends an empty frame of 20 bytes.
   const opened = await open(disk);
   const compacted = disk.crashImages(path).after ?? Buffer.alloc(0);
   await opened.put(7, text("seven"));
@@ -156,6 +160,7 @@ test("a crash at any call and any byte loses nothing that was acknowledged", asy
       attempted: new Map(attempted),
     });
   };
+  // Before every disk call, save the files that a crash could leave, with the entries that were acknowledged by then.
   disk.before = () => {
     const { before, after } = disk.crashImages(path);
     saveImage(before);
@@ -178,6 +183,7 @@ test("a crash at any call and any byte loses nothing that was acknowledged", asy
     attempted.delete(id - 1);
   }
   await journal.close();
+  // The 49 entries of 4000 bytes exceed twice the journal's 64 KiB, which forces a compaction.
   let largeImages = 0;
   for (const image of images) {
     const recovered = new Map(await scanEntries(image.file));
@@ -267,6 +273,7 @@ test("a failed directory sync during compaction stops all further writes", async
     if (!done) break;
     successfulPuts++;
   }
+  // The seventh put of 20,000 bytes would exceed twice the journal's 64 KiB, so it starts a compaction.
   expect(successfulPuts).toBe(6);
   disk.before = () => undefined;
   await expect(journal.put(2, text("two"))).rejects.toMatchObject({ reason: "BROKEN" });

@@ -1,4 +1,4 @@
-/** Tests the file journal on a real file system: locking, permissions and recovery after SIGKILL. */
+/** Tests the fail-open journal, a local log of handler runs, on a real file system: locking, permissions and SIGKILL. */
 
 import type { ChildProcess } from "node:child_process";
 import { spawn } from "node:child_process";
@@ -79,6 +79,7 @@ test("entries acknowledged before SIGKILL are recovered by the next process", as
     const where = `round ${String(round)}, killed after ${String(killAfter)}`;
     for (const [n, step] of lastSteps) {
       if (n <= newest - 12) continue; // may have been removed by now
+      // After "put", the child may already have removed the entry, unless its ID is a multiple of three.
       if (step === "put") expect([...found.keys()].includes(n) || n % 3 > 0, `${where}: ${String(n)} is lost`).toBe(true);
       if (step === "done") expect(found.get(n), `${where}: the end of ${String(n)}`).toBe(
         n % 3 === 0 ? "x".repeat(500) : undefined,
@@ -103,6 +104,7 @@ test("a directory is locked to one journal until its process closes it or dies",
   await expect(fileJournal(directory)).rejects.toMatchObject(locked);
   other.kill("SIGKILL");
   while (!(await reading.next()).done);
+  // The dead process left its lock file behind. The next open replaces it.
   expect(readdirSync(directory).filter((name) => name.endsWith(".lock"))).toHaveLength(1);
   const next = await fileJournal(directory);
   expect(readdirSync(directory).filter((name) => name.endsWith(".lock"))).toHaveLength(1);

@@ -1,4 +1,7 @@
-/** An unreconciled run decides the claims of its event, whatever the policy and the cache. */
+/**
+ * A handler that ran without a grant during an outage stays in the client's journal until it is reconciled with the server.
+ * Until then, the client decides the claims of its event locally, whatever the policy and the cache.
+ */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -21,6 +24,7 @@ function rejectReconcile(rpc: string): void {
   if (rpc === "Reconcile") throw new ConnectError("busy", Code.ResourceExhausted);
 }
 
+// Columns: name, the consumer's policy after the restart (undefined if it arrives late), client options, and the downtime.
 test.each<[string, OnUnavailable | undefined, ClientOptions, number]>([
   ["policy not fetched", undefined, {}, 0],
   ["the policy is now FAIL_CLOSED", OnUnavailable.FAIL_CLOSED, {}, 0],
@@ -66,6 +70,7 @@ test("a run still blocks and then deduplicates its event when the policy becomes
 
 test("a grant that arrives after an unprotected run is released, and the claim is a duplicate", async () => {
   const { client, fake } = await setupFailOpen();
+  // A claim with `waitMs` uses the Claim RPC. While that is in flight, a batched delivery fails open and runs the handler.
   fake.before = async (rpc) => {
     rejectReconcile(rpc);
     if (rpc === "BatchClaim") throw new ConnectError("down", Code.Unavailable);

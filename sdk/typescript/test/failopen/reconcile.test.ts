@@ -1,4 +1,8 @@
-/** Tests how the client reconciles unprotected runs when the server recovers, and when the client closes. */
+/**
+ * Tests how the client reconciles unprotected runs: handlers that ran without a grant during an outage. The client keeps them
+ * in a journal and reports them when the server recovers. The server responds with a settlement for each, such as RECORDED or
+ * RAN_TWICE. A run is `open` while its handler runs, and then `waiting` until it is settled.
+ */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -93,6 +97,7 @@ test("onReconciled reports each run's settlement, and the statistics count waiti
   await advanceTime(120_000);
   expect(client.unprotected()).toMatchObject({ waiting: 4, open: 0, oldest: start, settled: {} });
   expect(client.unprotected().bytes).toBeGreaterThan(0);
+  // Meanwhile, another attempt has completed event 1, and one holds event 2. Both get a finding for an operator.
   fake.putRecord("1", {});
   fake.putRecord("2", { state: pb.State.IN_PROGRESS });
   const requests = fake.requestCount("Reconcile");
@@ -110,6 +115,7 @@ test("onReconciled reports each run's settlement, and the statistics count waiti
 });
 
 test.each([
+  // Columns: the limit, runs, bytes per body, and the largest batch. A request holds up to 500 items and 1 MiB.
   ["items", 602, 0, 500],
   ["bytes", 12, 200 << 10, 5],
 ])("Reconcile requests are limited in %s, and every run is sent", async (_, runs, bytes, batchSizeMax) => {
@@ -123,6 +129,8 @@ test.each([
 });
 
 describe("a run that the server fails is retried, or reported as NOT_SETTLED if the error is permanent", () => {
+  // Event 1 gets the error once, or `always`. `dropped` is the error kind of a run that is given up. `omitted` marks a run
+  // that is resent without its result.
   test.each<[string, ItemError, { always?: boolean; dropped?: string; omitted?: pb.ResultOmitted }]>([
     ["store unavailable", itemError("unavailable", Reason.STORE_UNAVAILABLE), {}],
     ["quota", itemError("resource_exhausted", Reason.QUOTA_EXCEEDED, "items"), {}],
@@ -258,6 +266,7 @@ test("runs that end after later ones are still reconciled, in the background or 
   expect(fake.reconciledRuns).toHaveLength(5);
 });
 
+// A pass goes through the journal once, in rounds of one request each. It skips runs that are still open.
 test("a pass rescans the journal for a run that ended behind its cursor", async () => {
   const fake = new FakeServer();
   const config = configOf({ transport: fake.transport });
@@ -272,6 +281,7 @@ test("a pass rescans the journal for a run that ended behind its cursor", async 
   end(early); // the pass has already moved beyond it
   for (let n = 0; n < 4; n++) steps.push(await reconcile.round(core.closing.signal));
   const summaries = steps.map((s) => `${s.more ? "more" : "end"}${s.progressed ? ", settled" : ""}`);
+  // The rounds send "late", reach the end and restart, send "early", restart again, and find the journal empty.
   expect(summaries).toEqual(["more, settled", "more", "more, settled", "more", "end"]);
   expect(fake.reconciledRuns.map((r) => r.eventId)).toEqual(["late", "early"]);
 });
@@ -329,6 +339,7 @@ describe("close", () => {
     const { client, fake } = await setupFailOpen({ closeTimeoutMs: 3000, tryTimeoutMs: 1000 });
     fake.down();
     await runUnprotected(client, 2);
+    // This open run is the third one that close reports.
     await client.claim(event("open"));
     fake.before = before;
     const start = Date.now();
@@ -347,6 +358,7 @@ describe("close", () => {
 
   test("reports where a durable journal keeps the runs, and the next client reconciles them", async () => {
     const entries: JournalEntry[] = [];
+    // ArrayJournal calls its location "a shelf". Three finished runs and an open one make four.
     const { client, fake } = await setupFailOpen({ journal: new ArrayJournal(entries), closeTimeoutMs: 1 });
     fake.down();
     await runUnprotected(client, 3, { body: "42" });

@@ -1,4 +1,7 @@
-/** Tests RunLog, which tracks unprotected runs in a journal: ordering, restarts, size limits and journal failures. */
+/**
+ * Tests RunLog, which journals the handlers that run without a grant during an outage. A run is open from `begin`. It is pending
+ * (or waiting) from its end until the server has been informed and the run is removed. A discarded run had no effect.
+ */
 
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { Evidence, Outcome, ResultOmitted } from "../../src/gen/warifu/v1/claim_pb.js";
@@ -26,6 +29,7 @@ function item(n: number): ReconcileItem {
   };
 }
 
+/** A completion with a body of `bytes` bytes. It is a success if n is even, and a rejection otherwise. */
 function completion(n: number, bytes: number): Completion {
   const outcome = n % 2 === 0 ? Outcome.SUCCEEDED : Outcome.REJECTED;
   const result = new Uint8Array(bytes).fill(n);
@@ -89,6 +93,7 @@ test("after a restart, open runs are MAY_HAVE_RUN, ended runs are unchanged, and
   expect(pending(second)).toEqual(["order-0 MAY_HAVE_RUN", "order-1 RAN 5000", "order-3 MAY_HAVE_RUN"]);
   const [, ran] = second.pending(0, 9);
   expect(ran?.item).toMatchObject({ ...item(1), evidence: Evidence.RAN, completion: completion(1, 5000) });
+  // Each entry costs 40 bytes besides its data.
   expect(second.stats().bytes).toBe(entries.reduce((n, e) => n + 40 + e.data.length, 0));
   const next = await second.begin(item(4));
   expect(next.id).toBe(Math.max(...entries.map((e) => e.id)));
@@ -109,6 +114,7 @@ test("a full journal rejects new runs, but open runs can still complete", async 
   expect(all.length).toBeGreaterThan(40);
   const [first, second] = all as [Run, Run];
   await runs.complete(first, completion(0, 20_000)); // no space for its body
+  // Each run reserved 1 KiB for its completion when it began.
   await runs.complete(second, completion(1, 900));
   for (const run of all.slice(2)) await runs.complete(run, completion(2, 1));
   const summary = pending(runs);
@@ -125,6 +131,7 @@ test("a full journal rejects new runs, but open runs can still complete", async 
 
 const many = Object.fromEntries(Array.from({ length: 17 }, (_, n) => [String(n), ""]));
 const big = "x".repeat((4 << 10) + 1);
+// The limits are 512 KiB of body, and 16 pairs and 4 KiB of metadata. The last column is whether the completion is kept whole.
 test.each<[string, Partial<Completion>, boolean]>([
   ["body too large", { result: new Uint8Array((512 << 10) + 1) }, false],
   ["metadata too large", { metadata: { k: big } }, false],
@@ -160,6 +167,7 @@ test.each<[string, Partial<ReconcileItem>]>([
 });
 
 describe("a journal that fails", () => {
+  // The last column is whether the statistics report the journal as broken.
   test.each([
     ["FULL", journalError("FULL", "no space"), false],
     ["BROKEN", journalError("BROKEN", "gone"), true],
@@ -236,6 +244,8 @@ interface ModelRun {
 }
 
 test("random calls, faults, crashes and restarts lose nothing", async () => {
+  // "ran", "void" and "unknown" end an open run by complete, discard and endUnknown. "settle" removes up to x pending runs.
+  // "fault" fails the next 0-3 journal writes, and "crash" reopens the journal.
   const names = ["begin", "begin", "ran", "void", "unknown", "settle", "fault", "crash"] as const;
   const ops = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(20)), { maxLength: 60 });
   await fc.assert(
@@ -253,8 +263,8 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
           known.run = await runs.begin(item(known.n)).catch(() => undefined);
           known.must = known.run !== undefined;
         } else if (op === "fault") {
-          let summary = x % 4;
-          journal.fault = () => (summary-- > 0 ? Promise.reject(new Error("disk")) : Promise.resolve());
+          let failuresLeft = x % 4;
+          journal.fault = () => (failuresLeft-- > 0 ? Promise.reject(new Error("disk")) : Promise.resolve());
         } else if (op === "settle") {
           for (const { item: settled } of runs.pending(0, x)) {
             Object.assign(all[Number(settled.eventId.slice(6))] ?? {}, { must: false });
@@ -267,6 +277,7 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
           for (const k of all) {
             const entry = found.get(`order-${String(k.n)}`);
             expect(entry !== undefined || !k.must, `run ${String(k.n)} is lost`).toBe(true);
+            // The evidence must be RAN if the completion was acknowledged, and must not be if none was attempted.
             const ran = entry?.evidence === Evidence.RAN;
             expect(
               entry === undefined || ((!k.ran || ran) && (k.mayRan || !ran)), `run ${String(k.n)} has the wrong evidence`,

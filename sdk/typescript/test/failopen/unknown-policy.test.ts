@@ -1,4 +1,7 @@
-/** Tests failing open when the client has not yet fetched the consumer's policy, or cannot fetch it. */
+/**
+ * Tests failing open, which runs handlers without a grant during an outage, when the client lacks the consumer's policy.
+ * A client has its own `failurePolicy` too. Its default, AS_DECLARED, follows the consumer's.
+ */
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -40,6 +43,7 @@ describe("events handled before the policy arrives are deduplicated locally once
     delayPolicy(fake, 1000, OnUnavailable.FAIL_OPEN);
     fake.before = async () => { await sleep(takesMs); };
     const done = client.do(event("done"), () => ({ body: "42" }));
+    // `do` makes two requests, and `claim` one.
     await advanceTime(3 * takesMs + 1);
     expect((await done).decision).toBe("GRANTED");
     const held = client.claim(event("held"));
@@ -54,6 +58,7 @@ describe("events handled before the policy arrives are deduplicated locally once
   });
 
   test.each<[string, FailurePolicy, ConnectError | OnUnavailable]>([
+    // Columns: name, the client's failure policy, and the response to GetPolicy.
     ["a FAIL_CLOSED client", "FAIL_CLOSED", OnUnavailable.FAIL_OPEN],
     ["a policy request that is denied", "AS_DECLARED", permissionDenied],
     ["a FAIL_CLOSED consumer", "FAIL_OPEN", OnUnavailable.FAIL_CLOSED],
@@ -71,6 +76,7 @@ describe("events handled before the policy arrives are deduplicated locally once
 
 describe("a FAIL_OPEN client waits for the policy before it runs a handler unprotected", () => {
   test.each<[string, OnUnavailable | ConnectError, boolean]>([
+    // Columns: name, the response to GetPolicy after 100 ms, and whether the handler runs.
     ["the policy is FAIL_CLOSED", OnUnavailable.FAIL_CLOSED, false],
     ["the policy is FAIL_OPEN", OnUnavailable.FAIL_OPEN, true],
     ["the policy is unavailable", new ConnectError("down", Code.Unavailable), true],

@@ -1,4 +1,7 @@
-/** Checks when the client fails open, against the vectors that the Go SDK also runs. `opens` means that the handler runs. */
+/**
+ * Checks when a client fails open, against the vectors that the Go SDK also runs. Each consumer here is FAIL_OPEN. A vector's
+ * `opens` means that the handler runs although the claim was not granted.
+ */
 
 import { Code } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -37,6 +40,7 @@ test("every reason is in the table", () => {
 });
 
 test.each(errors)("the error $reason, $code fails open only if its vector does", async ({ reason, code, kind, opens }) => {
+  // The error fails either the whole request or one item of its batch.
   for (const item of [false, true]) {
     const { client, fake } = await setupFailOpen();
     if (item) fake.claimItemError = () => itemError(code, enumValue<Reason>(Reason, reason));
@@ -49,13 +53,15 @@ test.each(errors)("the error $reason, $code fails open only if its vector does",
       await advanceTime(ms);
     }
     if (!opens) continue;
+    // The same error must fail closed once the consumer's policy changes.
     fake.policy = () => pb.OnUnavailable.FAIL_CLOSED;
     await advanceTime(refreshMs);
     expect(await deliver(client)).toMatchObject(closed);
   }
 });
 
-test.each(retries)("after retries: $name", async ({ replies, deadline_ms: timeoutMs = 60_000, opens }) => {
+// The tries fail with the reasons in `replies`, and the last one repeats. A claim with `waitMs` is not batched.
+test.each(retries)("opens as expected after retries: $name", async ({ replies, deadline_ms: timeoutMs = 60_000, opens }) => {
   for (const [rpc, waitMs] of [["BatchClaim", 0], ["Claim", 1000]] as const) {
     const { client, fake } = await setupFailOpen({ retry: { tries: 3 } });
     fake.before = () => {
@@ -69,7 +75,9 @@ test.each(retries)("after retries: $name", async ({ replies, deadline_ms: timeou
   }
 });
 
-test.each(known)("an event already seen as $seen, $after_ms ms later", async ({ seen, after_ms: afterMs, opens }) => {
+// `seen` lists how earlier deliveries to this client ended: with a decision, RELEASED, or PENDING (granted, but the completion
+// keeps failing). The server is then unreachable, or responds UNPROTECTED.
+test.each(known)("opens as expected $after_ms ms after $seen", async ({ seen, after_ms: afterMs, opens }) => {
   for (const reachable of [false, true]) {
     const { client, fake } = await setupFailOpen();
     fake.failOnly("BatchComplete");

@@ -13,7 +13,8 @@ import { socketClosed } from "../sockets.js";
 import { expressApp, startRequest, closeAll, middlewareOptions, post, serve } from "./apps.js";
 import { MemoryBackend, deferred } from "./memory.js";
 
-// Tests edge cases of the idempotency middleware in Express and Fastify apps.
+// Tests edge cases of the idempotency middleware in Express and Fastify apps. `post` always sends the key "k1" and the body "x".
+// A run with an unknown outcome neither stores a response nor releases its key.
 afterEach(closeAll);
 
 /** Imitates Express's compression middleware, which sets its headers when the response starts, unless they were sent. */
@@ -204,6 +205,7 @@ it("the handler does not run if an outer middleware has already responded", asyn
 
 it("a problem response that cannot be sent goes to Fastify's error handler", async () => {
   const server = fastify();
+  // This header is invalid, and the empty principal below makes the middleware respond with a problem document.
   server.addHook("onRequest", (_request, reply, next) => {
     reply.header("X-Bad", "\u0100");
     next();
@@ -221,6 +223,7 @@ it("a connection serves the next request after a 413", async () => {
   const socket = connect(Number(new URL(url).port), "127.0.0.1");
   const head = "POST /orders HTTP/1.1\r\nHost: x\r\nIdempotency-Key: k1\r\nTransfer-Encoding: chunked\r\n\r\n";
   const large = "b".repeat(65_536);
+  // A body of 30 chunks of 64 KiB is followed by a small request on the same connection.
   socket.write(`${head}${`10000\r\n${large}\r\n`.repeat(30)}0\r\n\r\n${head}1\r\nx\r\n0\r\n\r\n`);
   let text = "";
   for await (const part of socket.setEncoding("utf8")) {

@@ -36,6 +36,7 @@ interface Want {
 }
 
 interface Step {
+  /** Sends the request to the second server of an `across` case. */
   readonly at?: "other";
   readonly path?: string;
   readonly method?: string;
@@ -47,6 +48,7 @@ interface Step {
   readonly chunked?: boolean;
   /** Signs the request as a webhook sender does. "{id}" anywhere in the step is the delivery's ID. */
   readonly sign?: Signing;
+  /** Instructions for the server's handler, which script.ts interprets. */
   readonly script?: Readonly<Record<string, unknown>>;
   readonly want?: Want;
   /** Starts a named request, and continues once its handler waits at its gate and the chunk `first` has arrived. */
@@ -64,6 +66,7 @@ interface Step {
 /** One case. */
 export interface Case {
   readonly name: string;
+  /** Whether the case runs against two servers that share their records. */
   readonly across?: boolean;
   /** Tags of servers that lack what the case needs. */
   readonly except?: readonly string[];

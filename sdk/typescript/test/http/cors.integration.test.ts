@@ -44,6 +44,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
         return { status: 201, headers: { "X-Order": "7", "X-Internal": "1" } };
       };
       const shared: Options = middlewareOptions();
+      // `shop` and `admin` are the allowed origins. The apps' CORS settings expose X-Order, but not X-Internal.
       const cors = { mounted, origin: [shop, admin].map((page) => new URL(page.url()).origin) };
       const api = await serve(await create(shared, handle, cors));
       const replica = await serve(await create(shared, handle, cors));
@@ -52,6 +53,7 @@ describe.each(Object.entries(routedApps))("%s", (name, create) => {
         ? {}
         : { "idempotency-event-id": expect.any(String) as unknown };
 
+      // A retry gets 409 while the first request runs, and other content under the same key gets 422.
       const first = post(shop, api);
       await entered.promise;
       expect(await post(shop, replica)).toMatchObject({ status: 409, ...eventIdHeader });

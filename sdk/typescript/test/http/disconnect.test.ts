@@ -32,8 +32,10 @@ writeFileSync(large, randomBytes(largeBytes));
 afterAll(() => { rmSync(directory, { recursive: true }); });
 afterEach(closeAll);
 
+/** Builds an app behind the middleware. Its handler awaits `effect` before it responds. */
 type Stack = (o: { backend: Backend; slowClientTimeoutMs: number }, effect: () => Promise<void>) =>
   RequestListener | Promise<RequestListener>;
+/** "early" is before the response starts, and "midway" after its first bytes. A client that stalls stops reading. */
 type ClientBehavior = "leaves early" | "resets early" | "leaves midway" | "stalls";
 
 const passThrough: express.RequestHandler = (_req, _res, next) => { next(); };
@@ -74,7 +76,7 @@ function toWebStream(source: Readable): ReadableStream<Uint8Array> {
   });
 }
 
-/** Sends one request and waits until its run has ended. */
+/** Sends one request and waits until its run has ended. A client is given up on after `slowClientTimeoutMs`. */
 async function sendAndDisconnect(
   stack: Stack, client: ClientBehavior, slowClientTimeoutMs = 600_000,
 ): Promise<{ url: string; backend: MemoryBackend }> {
@@ -122,6 +124,7 @@ describe.each<readonly [string, (file: string) => Stack]>([
 
   it.each<ClientBehavior>(["leaves early", "leaves midway"])("finishes a large file if the client %s", async (client) => {
     const { backend } = await sendAndDisconnect(stack(large), client);
+    // The body is too large to store, but its recorded length shows that the whole file was read.
     expect(Number([...backend.records.values()][0]?.stored.metadata["http-length"])).toBeGreaterThanOrEqual(largeBytes);
   });
 
@@ -160,6 +163,7 @@ it("stores nothing if the handler fails midway after a disconnect", async () => 
   const { backend } = await sendAndDisconnect(
     inExpress((res) => { res.write("half"); throw new Error("boom"); }), "leaves early",
   );
+  // The run's outcome is unknown, and no response is stored.
   expect([backend.unknownOutcomes.length, backend.records.size]).toStrictEqual([1, 0]);
 });
 

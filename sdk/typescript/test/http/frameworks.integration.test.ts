@@ -30,6 +30,7 @@ beforeAll(async () => {
   return fixture.remove;
 });
 
+/** A redirect to /login releases its key, as a 403 does, so that a retry runs the handler again. Other responses replay. */
 function setup() {
   const backend = createMemoryServer().client();
   onTestFinished(() => backend.close());
@@ -51,6 +52,7 @@ async function content(pending: Response | Promise<Response>) {
   return { status, body, location: headers.get("location"), order: headers.get("x-order"), internal: headers.has("idempotent-redirect") };
 }
 
+// Columns: SvelteKit's function, its two arguments, the expected response, and the handler runs for two requests.
 it.each([
   ["redirect", 303, "/orders/7", { location: "/orders/7" }, 1],
   ["redirect", 303, "/login", { location: "/login" }, 2],
@@ -70,6 +72,7 @@ describe.runIf(withApp)("a SvelteKit app (make soak)", () => {
     kit = (await import(join(folder, "sveltekit.js"))) as typeof kit;
   });
 
+  // Columns: the action, its status, and the handler runs for two requests.
   it.each([["paid", 303, 1], ["declined", 402, 1], ["forbidden", 403, 2], ["login", 303, 2]])(
     "the endpoint %s responds as it does without the wrapper",
     async (action, status, runs) => {
@@ -99,6 +102,7 @@ const hono: Framework = {
   serve: (handler, request) => new Hono().post("*", (c) => handler(c.req.raw)).fetch(request),
 };
 
+// Columns: the framework, the name of a value that it turns into a response, its status, and the handler runs for two requests.
 describe.each([
   ["React Router", "redirect", 303, 1],
   ["React Router", "response", 410, 1],
@@ -146,5 +150,6 @@ it.each<unknown>([
 ])("a failure that only resembles a response has an unknown outcome: %j", async (failure) => {
   const wrapped = setup().idempotent(() => { throw failure; });
   await expect(wrapped(post())).rejects.toBe(failure);
+  // The key stays claimed, because the handler may have had its effect.
   expect((await wrapped(post())).status).toBe(409);
 });

@@ -8,7 +8,10 @@ import { deferred } from "./memory.js";
 // Tests retries of an HTTP request whose first handler is still running. The lease is 30 s.
 afterEach(() => vi.useRealTimers());
 
-/** Starts a request whose handler ignores its signal. Later runs respond with 200. */
+/**
+ * Starts a request whose handler ignores its signal, and responds with `status` after `finish`. Later runs respond with 200.
+ * With `delayRetry`, it also starts a retry whose claim is held back until that promise resolves.
+ */
 async function slowRequest(status: number, delayRetry?: Promise<void>) {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"], shouldAdvanceTime: true });
   const server = createMemoryServer();
@@ -51,6 +54,7 @@ it("a retry does not repeat a running handler whose lease expired during an outa
   await running.elapse(60);
   const retry = await running.post();
   running.finish();
+  // The retry gets 409 while the handler runs. The first request then gets its 201, and a later retry replays it.
   expect([retry, await running.first, await running.post()]).toStrictEqual([409, 201, 201]);
   expect(running.handler).toHaveBeenCalledOnce();
 });
@@ -61,6 +65,7 @@ it("a response is stored once the store recovers, minutes after the handler fini
   await running.elapse(33);
   running.finish();
   await running.elapse(300);
+  // The first client gets 503 because its response could not be stored. The later 201 is its replay: a new run gives 200.
   expect(await running.first).toBe(503);
   outage.end();
   await running.elapse(60);
@@ -80,7 +85,7 @@ it.each([[201, 201, 1], [402, 402, 1], [500, 200, 2]])("a retry that takes over 
   await running.first;
 }); // prettier-ignore
 
-// A frozen server grants an abandoned claim when it resumes, which would supersede the first run.
+// A stalled server could grant the retry's claim after its caller has given up, which would supersede the first run.
 it("a retry of a running request sends no claim", async () => {
   const running = await slowRequest(201);
   const retry = await running.post();
@@ -95,5 +100,6 @@ it("a hung handler blocks retries for 15 minutes", async () => {
   await running.elapse(15 * 60);
   const late = await running.post();
   running.finish();
+  // The late retry runs the handler again. The hung handler can then no longer store its response.
   expect([early, late, await running.first]).toStrictEqual([409, 200, 503]);
 });

@@ -8,6 +8,8 @@ import { type JwtOptions, jwtPrincipal } from "../../src/jwt.js";
 import { vectorsFolder } from "../vectors.js";
 import { closeAll, serve } from "./apps.js";
 
+// `jwtPrincipal` verifies a request's token and returns its principal: the caller to whom an idempotency key belongs.
+
 afterEach(async () => {
   vi.useRealTimers();
   await closeAll();
@@ -72,6 +74,7 @@ it("does not use a public key as a secret", async () => {
 });
 
 it.each([undefined, "", 2 ** 53, 1.5, true, {}])("a valid token with the subject %j has no caller", async (sub) => {
+  // The error is a plain Error, and not an InvalidTokenError.
   await expect(bySecret(bearer(await sign({ sub })))).rejects.toHaveProperty("name", "Error");
 });
 
@@ -87,6 +90,7 @@ it("with a JWKS URL, picks up rotated keys, limits downloads and uses cached key
   const principal = jwtPrincipal({ ...checks, jwksUrl });
   const withKey = async (i: number, kid = String(i)) => principal(bearer(await sign({}, all[i]!.privateKey, "ES256", kid)));
 
+  // Concurrent requests share one download, and an unknown key causes no other for 5 s.
   expect(await Promise.all([withKey(0), withKey(0)])).toEqual([annPrincipal, annPrincipal]);
   await expect(withKey(1)).rejects.toThrow(InvalidTokenError);
   expect(provider.downloads).toBe(1);
@@ -95,6 +99,7 @@ it("with a JWKS URL, picks up rotated keys, limits downloads and uses cached key
   vi.advanceTimersByTime(5000);
   expect([await withKey(1), await withKey(1, "")]).toEqual([annPrincipal, annPrincipal]);
 
+  // Keys are refreshed after 10 minutes. If that fails, they are used for up to an hour after their download.
   provider.status = 500;
   vi.advanceTimersByTime(11 * 60_000);
   expect(await withKey(1)).toBe(annPrincipal);
@@ -103,6 +108,7 @@ it("with a JWKS URL, picks up rotated keys, limits downloads and uses cached key
   vi.advanceTimersByTime(60 * 60_000);
   await expect(withKey(1)).rejects.toThrow(PrincipalUnavailableError);
 
+  // The provider recovers, and has withdrawn key 1.
   Object.assign(provider, { status: 200, published: 1 });
   vi.advanceTimersByTime(5000);
   expect(await withKey(0)).toBe(annPrincipal);

@@ -56,8 +56,11 @@ async function post(path: string, key: string = randomUUID(), extra: Record<stri
 
 const runs = (key: string): number => effects.filter((effect) => effect === key).length;
 
+// The route `<route>` is wrapped by the middleware, and `<route>-bare` is not. The action names the Next.js function to call.
 describe.each([["Node.js", "once"], ["edge", "edge"]])("in the %s runtime", (_, route) => {
   it.each([
+    // Columns: the action, the request's content type, the status, and the handler runs for two requests with one key.
+    // A 401, a 403 and a redirect to the login page release the key.
     ["echo", "text/plain", 200, 1],
     ["redirect", "text/plain", 307, 1],
     ["redirect", "application/x-www-form-urlencoded", 303, 1],
@@ -77,6 +80,7 @@ describe.each([["Node.js", "once"], ["edge", "edge"]])("in the %s runtime", (_, 
     expect(runs(key)).toBe(wantRuns);
   });
 
+  // Columns: what is thrown, the first status, and the retry's. An error keeps the key claimed, since its outcome is unknown.
   it.each([["response", 402, 402], ["error", 500, 409]])("a thrown %s runs once", async (action, ...statuses) => {
     const key = randomUUID();
     for (const status of statuses) expect((await post(`${route}/${action}`, key)).content.status).toBe(status);
@@ -96,6 +100,7 @@ describe.each([["Node.js", "once"], ["edge", "edge"]])("in the %s runtime", (_, 
   });
 });
 
+// The principal is the middleware's callback that identifies the caller.
 it("a principal can redirect to the login page", async () => {
   expect((await post("session", "k", { Cookie: "" })).content).toMatchObject({ status: 307, location: "/login" });
   expect((await post("session", "k")).content).toMatchObject({ status: 200, body: "/session" });

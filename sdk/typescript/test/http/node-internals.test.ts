@@ -7,6 +7,8 @@ import { idempotency } from "../../src/fastify.js";
 import { installedOnFinished } from "../../src/http/node-internals.js";
 import { middlewareOptions } from "./apps.js";
 
+// The middleware depends on private parts of Node and Express. It checks them at startup, so that an upgrade fails loudly.
+
 const require = createRequire(import.meta.url);
 
 afterEach(() => vi.restoreAllMocks());
@@ -19,6 +21,7 @@ it("Express and Fastify refuse to start if a stream does not report that its dat
   expect(idempotent(middlewareOptions())).toBeTypeOf("function");
 });
 
+// The middleware delays on-finished's listeners through that package's private queue.
 it("Express refuses to start if its on-finished package ignores the queue", () => {
   const real = installedOnFinished();
   const loaded = require.cache[createRequire(require.resolve("express")).resolve("on-finished")]!;

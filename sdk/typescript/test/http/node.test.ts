@@ -13,8 +13,8 @@ import { waitUntil } from "../time.js";
 import { expressApp, startRequest, closeAll, middlewareOptions, post, serve, problemSlug, warn } from "./apps.js";
 import { grantFor, backendLosingCompletion, MemoryBackend, deferred } from "./memory.js";
 
-// Tests the idempotency middleware for Express and Fastify. A run with an unknown outcome neither stores a response nor
-// releases its key.
+// Tests the idempotency middleware for Express and Fastify. `post` always sends the key "k1", so a second call is a retry.
+// A run with an unknown outcome neither stores a response nor releases its key.
 afterEach(closeAll);
 
 describe("request bodies", () => {
@@ -31,7 +31,6 @@ describe("request bodies", () => {
   });
 
   it("of 300 kB arrive complete", async () => {
-    // Cast: text.
     const url = await serve(
       expressApp({}, express.text({ limit: "1mb" }), (req, res) => {
         res.type("text").send(String((req.body as string).length));
@@ -251,6 +250,7 @@ describe("a client that disconnects", () => {
     disconnect();
     await runEnded.promise;
     const again = await post(url);
+    // The body is "first " and 100 chunks of 1000 bytes.
     expect([again.headers.get("idempotent-replayed"), again.text.length]).toStrictEqual(["true", 100_006]);
     expect(closes).toBe(1);
   });
@@ -265,6 +265,7 @@ it("a final response that could not be stored is replaced by 503 outcome-unknown
   );
   for (const path of ["/200", "/404"]) {
     const got = await post(url, { path });
+    // The 200 gets the backend's 2500 ms, rounded up. The 404 is thrown as a rejection first, so it gets the default of 1 s.
     expect([got.status, problemSlug(got.text), got.headers.get("retry-after")]).toStrictEqual([
       503, "outcome-unknown", path === "/200" ? "3" : "1",
     ]);

@@ -39,6 +39,7 @@ test("responses recorded in observe mode replay once the client enforces", async
     const request = post("http://service/orders", { ...keyed, "Content-Type": "application/x-www-form-urlencoded" }, body);
     return (await idempotent({ backend, consumer, principal }, echo)(request)).text();
   };
+  // The second body is the same form in another order, so it is a duplicate. The third is a mismatch.
   for (const body of ["a=1&b=2", "b=2&a=1", "a=3"]) {
     expect(await send(client, body)).toBe(body);
     await stats();
@@ -51,6 +52,7 @@ test("requests that enforcement would reject still reach the handler, and count 
   const { client, stats } = setup();
   const fingerprint = { scheme: "s", content: () => Promise.reject(new Error("no content")) };
   const handler = idempotent({ backend: client, consumer, principal, fingerprint, requestBytesMax: 10, previous: { trailingSlash: "append" } }, echo);
+  // Each case holds the headers and the chunks of the body, whose text names the defect.
   const cases: [Record<string, string>, ...string[]][] = [
     [{ Account: "acme" }, "no key"],
     [{ ...keyed, "Idempotency-Key": "k".repeat(2000) }, "bad key"],
@@ -62,6 +64,7 @@ test("requests that enforcement would reject still reach the handler, and count 
   for (const [headers, ...chunks] of cases) {
     expect(await (await handler(post("http://service/orders", headers, ...chunks))).text()).toBe(chunks.join(""));
   }
+  // The last request is also recorded, under its ID alone, because only its fingerprint failed.
   expect(await stats()).toMatchObject({ recorded: 1, unusable: 6 });
 });
 
@@ -83,17 +86,20 @@ test("Express gets the whole of an oversized body", async () => {
 
 test("webhooks are still authenticated", async () => {
   const [{ client, enforcing, stats }, handle] = [setup(), vi.fn()];
+  // Returns the status, and the total number of handler runs so far.
   const deliver = async (backend: Client, hook: string, id = "d-1", secret = "shared") => {
     const signature = `sha256=${createHmac("sha256", secret).update("x").digest("hex")}`;
     const headers = { "X-GitHub-Delivery": id, "X-GitHub-Hook-ID": hook, "X-Hub-Signature-256": signature };
     const receiver = createReceiver({ backend, consumer, ...githubWebhook("shared"), handle, logger: { debug: vi.fn(), warn: vi.fn() } });
     return [(await receiver.fetch(post("http://service/hooks", headers, "x"))).status, handle.mock.calls.length];
   };
+  // Observing runs a new delivery, its duplicate, the same ID from another hook, and one without an ID, but not a forged one.
   expect(await deliver(client, "1")).toEqual([200, 1]);
   expect(await deliver(client, "1")).toEqual([200, 2]);
   expect(await deliver(client, "2")).toEqual([200, 3]);
   expect(await deliver(client, "1", "")).toEqual([200, 4]);
   expect(await deliver(client, "1", "d-1", "forged")).toEqual([403, 4]);
   expect(await stats()).toMatchObject({ recorded: 2, duplicates: 1, unusable: 1 });
+  // Both hooks' deliveries were recorded, so enforcement runs neither again.
   expect([await deliver(enforcing, "1"), await deliver(enforcing, "2")]).toEqual([[200, 4], [200, 4]]);
 });

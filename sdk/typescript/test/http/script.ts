@@ -9,7 +9,7 @@ import { reject, retryable } from "../../src/do/handler-error.js";
 import { createReceiver, githubWebhook, type Receiver, shopifyWebhook, standardWebhook, stripeWebhook } from "../../src/webhook.js";
 import { secrets } from "./senders.js";
 
-/** The instructions in a request's X-Script header. */
+/** The instructions in a request's X-Script header. A `gate` is a named point where the handler waits until the test opens it. */
 interface Instructions {
   readonly status?: number;
   readonly headers?: Readonly<Record<string, readonly string[]>>;

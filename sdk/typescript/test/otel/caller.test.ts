@@ -10,6 +10,7 @@ import { Harness, event } from "./harness.js";
 
 const traceId = "0af7651916cd43dd8448eb211c80319c";
 
+/** Creates a client that records the worker name and trace ID of every claim, by batch. */
 function recordingClient(options: ClientOptions = {}) {
   const { transport, apiKey } = createMemoryServer();
   const batches: (readonly [worker: string, traceId: string])[][] = [];
@@ -42,6 +43,7 @@ test("claims in one batch keep their own traces", async () => {
   expect(batches.flat()).toEqual([...traces.slice(0, 3), traceId].map((id) => ["pod-é", id]));
 });
 
+// Columns: the description that is sent, and the one that is stored. 85 euro signs take 255 bytes.
 test.each([
   [{ operation: "POST /pay" }, { operation: "POST /pay", reference: "" }],
   [{ operation: "\ud800", reference: "€".repeat(8 << 20) }, { operation: "\ufffd", reference: "€".repeat(85) }],

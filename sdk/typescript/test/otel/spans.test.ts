@@ -50,6 +50,7 @@ describe("span hierarchy", () => {
       // The request span is active, so that spans of HTTP libraries become its children.
       expect(harness.requests.find((t) => t.name === rpc)?.activeSpanId).toBe(hasContextManager ? idOf(request) : undefined);
     }
+    // The background policy request is not traced, and the caller's baggage is never sent.
     expect(harness.traceparents("GetPolicy")).toEqual([null]);
     expect(harness.requests.flatMap(({ headers }) => headers.get("baggage") ?? [])).toEqual([]);
   });
@@ -110,6 +111,7 @@ describe("span hierarchy", () => {
     releaseClaim();
     await harness.client.close();
     expect(harness.server.lookup("billing", "e").state).toBe("RELEASED");
+    // The client releases such a grant through the Reconcile RPC.
     expect(harness.traceparents("Reconcile")).toContain(null);
     expect(harness.onlySpan("warifu claim").attributes).toMatchObject({ "error.type": "other", "warifu.not_applied": false });
   });
@@ -118,6 +120,7 @@ describe("span hierarchy", () => {
 describe("the span of a batch request", () => {
   test("is the child of one call, and links to the others", async () => {
     const harness = new Harness({ batching: { senders: 1 } });
+    // The first claim blocks the only sender, so the next 20 form one batch.
     const gates: (() => void)[] = [];
     harness.before = (name) => (name === "BatchClaim" ? new Promise<void>((resolve) => gates.push(resolve)) : undefined);
     const first = harness.client.claim(event("first"));
@@ -159,11 +162,13 @@ aborted.abort();
 const nestedClientError = new WarifuError({ op: "do", kind: "INVALID", reason: "INVALID_FIELD" });
 
 describe("the do span's attributes and status describe the outcome", () => {
+  // `applied`: the handler ran to its end. `accepted`: the message may be acknowledged. `unprotected`: it ran without a grant.
   const plain = { "warifu.consumer": "billing", "warifu.applied": false, "warifu.replayed": false, "warifu.accepted": false, "warifu.unprotected": false };
   const granted = { ...plain, "warifu.decision": "GRANTED" };
   const done = { ...granted, "warifu.applied": true, "warifu.accepted": true };
   const handlerFailed = { ...granted, "error.type": "handler" };
 
+  // `fault` fails the requests whose method name contains `at`, or all of them. `text` is the span's status message.
   test.each<[string, { fault?: Error; at?: string; handler?: Handler; text?: string; attributes: Record<string, unknown> }]>([
     ["success", { attributes: done }],
     ["rejected", { handler: throwing(reject()), attributes: done }],

@@ -99,6 +99,7 @@ describe("the type comparison", () => {
     return breakingChanges(ts.createProgram(files, { ...options, lib: ["lib.es5.d.ts"] }), new Map([[".", files]]));
   }
 
+  // Columns: name, the text of `api` to replace, its replacement, and the expected report. "." is the entry point.
   test.each([
     ["a removed function", "export declare function version(): string;", "", ". version: the value was removed"],
     ["a removed type", "export type Unused = { a: 1 };", "", ". Unused: the type was removed"],

@@ -80,6 +80,7 @@ describe("the package", () => {
       await http2Transport({ url: "http://127.0.0.1:1" }).unary({}, undefined, undefined, {}, {}).catch((error) => console.log(error.cause.code));`);
     const esbuild = createRequire(createRequire(import.meta.url).resolve("@size-limit/esbuild")).resolve("esbuild/bin/esbuild");
     await project.run(esbuild, ["app.mjs", "--bundle", "--platform=node", "--format=esm", "--outfile=bundle.mjs"]);
+    // The bundle builds and starts. Only the HTTP/2 call fails, for lack of its peer.
     expect(await project.run(process.execPath, ["bundle.mjs"])).toBe("ERR_MODULE_NOT_FOUND\n");
   });
 
@@ -94,6 +95,7 @@ describe("the package", () => {
     await project.write("all.cjs", listExportsScript("require"));
     const [modules, required] = await Promise.all(["all.mjs", "all.cjs"].map((file) => project.run(process.execPath, [file])));
     expect(modules).toBe(required);
+    // No subpath has an empty list of exports.
     expect(modules!.split("\n").filter((line) => line.endsWith("[]"))).toEqual([]);
   });
 });

@@ -1,3 +1,8 @@
+/**
+ * Tests the inbox, which records an event in the same PostgreSQL transaction as its effect. `apply` joins the caller's
+ * transaction, and `run` opens its own. A shop starts with 100 items, and `event(id, -3)` takes three, which leaves 97.
+ */
+
 import type pg from "pg";
 import { expect, test } from "vitest";
 import { dispositionOf } from "../../src/api/disposition.js";
@@ -70,7 +75,7 @@ export function applyTests(open: OpenShop): void {
     const run = newInbox().run(shop.pool, event("E1", -3), async (tx) => {
       await tx.query("UPDATE nothing SET quantity = 0").catch(() => undefined);
     });
-    await expect(run).rejects.toMatchObject({ code: "25P02" });
+    await expect(run).rejects.toMatchObject({ code: "25P02" }); // the transaction has failed
     await shop.expectQuantityAndRecords(100, 0);
   });
 
@@ -93,6 +98,7 @@ export function applyTests(open: OpenShop): void {
     },
   );
 
+  // Such a commit stores the record without an outcome, so the inbox cannot tell whether the handler finished.
   test("a handler that commits without tx.query leaves an in-doubt event, which is never swept", async () => {
     const shop = await open();
     await shop.inTransaction(async (tx) => {
@@ -145,6 +151,7 @@ export function applyTests(open: OpenShop): void {
       metadata: {},
       omitted: "NONE",
     };
+    // Each row holds the handler's completion, and the fields in which the stored result differs from `empty`.
     const rows: Readonly<Record<string, readonly [Completion | undefined, Partial<Stored>]>> = {
       nothing: [undefined, {}],
       empty: [{}, {}],
@@ -202,6 +209,7 @@ export function applyTests(open: OpenShop): void {
     const client = await shop.pool.connect();
     const apply = (tx: TransactionClient, handler: () => Completion = mustNotRun): Promise<unknown> =>
       thrownBy(newInbox().apply(tx, event("E1", 1), handler));
+    // Neither a pool nor a connection without BEGIN is a transaction.
     expect(await apply(shop.observer)).toBeInstanceOf(TypeError);
     expect(await apply(client)).toBeInstanceOf(TypeError);
     await client.query("BEGIN");
@@ -218,6 +226,7 @@ export function applyTests(open: OpenShop): void {
     const shop = await open();
     await shop.inTransaction(async (tx) => {
       await tx.query("ROLLBACK");
+      // The wrapper imitates CockroachDB: its savepoints succeed, and test.status stands in for its transaction_status.
       const wrapper: TransactionClient = {
         query: (text, values) =>
           tx.query(text.includes("SAVEPOINT") ? "SELECT 1" : text.replace("transaction_status", "test.status"), values),
@@ -250,6 +259,7 @@ export function applyTests(open: OpenShop): void {
     const text = (value: string): string => value;
     const bytea = (value: string): Uint8Array => Buffer.from(value.slice(2), "hex");
     const wrap = (value: string): unknown => ({ value });
+    // 17 and 25 are the OIDs of BYTEA and TEXT. Every other type gets an unusual parser.
     const types = { getTypeParser: (oid: number) => ({ 17: bytea, 25: text })[oid] ?? wrap };
     await shop.inTransaction(async (tx) => {
       // The driver's typings allow only its built-in parsers.

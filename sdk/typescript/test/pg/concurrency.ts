@@ -1,3 +1,8 @@
+/**
+ * Tests concurrent and canceled transactions of the inbox, which records an event in the same transaction as its effect.
+ * A shop starts with 100 items, and `event(id, -3)` takes three. A quantity of 97 with 1 record therefore means one effect.
+ */
+
 import pg from "pg";
 import { expect, test, vi } from "vitest";
 import type { ConnectionPool, InboxResult, PooledClient } from "../../src/pg.js";
@@ -110,6 +115,7 @@ export function waitTests(open: OpenShop): void {
       await waitForBlockedLock(shop, "locktype = 'transactionid'");
       caller.abort();
       expect(await second).toMatchObject({ kind: "CANCELED", notApplied: true });
+      // The handler did not run, and only the first transaction's connection is left.
       expect([ran.mock.calls.length, shop.pool.totalCount]).toEqual([0, 1]);
       await first.query("COMMIT");
     });
@@ -133,6 +139,7 @@ export function waitTests(open: OpenShop): void {
   test("an abort during COMMIT waits for its outcome", async () => {
     const shop = await open();
     const key = 4200;
+    // A deferred trigger makes COMMIT wait for an advisory lock that the test holds.
     await shop.observer.query(`
       CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_advisory_xact_lock(${String(key)}); RETURN NULL; END $$;
       CREATE CONSTRAINT TRIGGER waits AFTER UPDATE ON stock DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()`);
@@ -166,7 +173,8 @@ export function waitTests(open: OpenShop): void {
             }),
           );
           await waitForBlockedLock(shop, "locktype = 'advisory' AND objid = 4300");
-          // Without the driver's status, the inbox first waits for a query that checks whether the transaction is open.
+          // The inbox waits 5 s for each cleanup statement. Without the driver's status, it runs one more, which checks whether
+          // the transaction is open.
           await vi.advanceTimersByTimeAsync(reportsStatus ? 5000 : 10_000);
           expect(await apply).toMatchObject({ message: "failed" });
           await holder.query("ROLLBACK");

@@ -1,3 +1,5 @@
+/** Tests the configuration and SQL of the inbox, which records events in the application's PostgreSQL database. */
+
 import { readFileSync } from "node:fs";
 import type pg from "pg";
 import { expect, expectTypeOf, test } from "vitest";
@@ -70,6 +72,7 @@ test("the SQL matches the Go SDK's, except for casts to text", () => {
     const same = Object.entries(goEquivalents).reduce((text, [from, to]) => text.replace(from, to), ours);
     expect([name, same.replace(/\s+/g, " ")]).toEqual([name, theirs.replace(/\s+/g, " ")]);
   }
+  // These two statements are not compared with a file of the Go SDK. Outcome 0 marks an unfinished record.
   expect(recorded).toContain("WHERE key_hash = $1");
   expect(forget).toContain("AND outcome = 0");
   for (const name of ["set", "undo", "release"] as const) {

@@ -1,3 +1,5 @@
+/** Cuts an inbox transaction's connection before and after each statement. Each event takes one of a shop's 100 items. */
+
 import pg from "pg";
 import { expect, test } from "vitest";
 import type { InboxConfig, InboxResult } from "../../src/pg.js";
@@ -8,7 +10,7 @@ import type { OpenShop, Shop } from "./shop.js";
 import { bodyOf, deliver, newInbox } from "./shop.js";
 import { changeStock, event } from "./stock.js";
 
-/** The statements of a transaction for a new event, for a new event with undoRejected, and for a duplicate. */
+/** The statements for a new event, for one whose rejection would roll back to a savepoint (undoRejected), and for a duplicate. */
 const newEventStatements = ["BEGIN", "INSERT", "the effect", "UPDATE", "COMMIT"];
 const undoRejectedStatements = ["BEGIN", "INSERT", "SAVEPOINT", "the effect", "RELEASE", "UPDATE", "COMMIT"];
 const duplicateStatements = ["BEGIN", "INSERT", "SELECT", "COMMIT"];
@@ -35,6 +37,7 @@ export function cutTests(open: OpenShop): void {
     try {
       for (const cut of cutsOf(statements, cutAt)) {
         const id = `${cut.when} ${cut.name}`;
+        // With one attempt, the caller sees the error. With ten, the inbox retries the transaction itself.
         for (const attempts of [1, 10]) {
           const name = `${id}, ${String(attempts)}`;
           const committed = cut.when === "after" && cut.name === "COMMIT";
@@ -54,6 +57,7 @@ export function cutTests(open: OpenShop): void {
             // Without a retry, the error is retryable. It claims notApplied unless the cut was at COMMIT.
             expect([id, isRetryable(result)]).toEqual([id, true]);
             expect([id, result]).toMatchObject([id, { notApplied: cut.name !== "COMMIT" }]);
+            // `missing` is 1 if the cut rolled the event back, so that only its redelivery applies it.
             const missing = committed || isDuplicate ? 0 : 1;
             await shop.expectQuantityAndRecords(left + missing, records - missing);
             expect((await deliver(shop.pool, name, -1)).decision).toBe(missing === 1 ? "GRANTED" : "DUPLICATE");

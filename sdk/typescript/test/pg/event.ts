@@ -1,3 +1,5 @@
+/** Tests how the PostgreSQL inbox validates events, compares digests and reads its rows. */
+
 import { describe, expect, test } from "vitest";
 import { WarifuError } from "../../src/api/error.js";
 import type { Completion, Digest, WarifuEvent } from "../../src/api/event.js";
@@ -8,6 +10,7 @@ import { utf8 } from "../../src/encoding/text.js";
 
 const long = (n: number): string => "x".repeat(n);
 
+/** Builds digests from alternating scheme names and values. */
 function digests(...pairs: readonly string[]): readonly Digest[] {
   return pairs.flatMap((scheme, i) => (i % 2 === 0 ? [{ scheme, value: utf8(pairs[i + 1] ?? "") }] : []));
 }
@@ -48,6 +51,7 @@ describe("digestsMatch follows the server's rule", () => {
 
 const nine = digests(..."123456789".split("").flatMap((s) => [s, "1"]));
 
+// The first column is the invalid field, or undefined for a valid event. The first two rows are at the limits.
 test.each<[string | undefined, WarifuEvent]>([
   [undefined, { consumer: long(128), id: long(512), digests: nine.slice(0, 8) }],
   [undefined, { consumer: "a", id: "ü".repeat(256), digests: digests("\u{1f600}".repeat(64), long(64)) }],
@@ -74,6 +78,7 @@ test.each<[string | undefined, WarifuEvent]>([
 
 const metadata = (n: number): Record<string, string> => Object.fromEntries(Array.from({ length: n }, (_, i) => [String(i), ""]));
 
+// The limits are 255 characters of content type, and 16 entries and 4096 bytes of metadata. "ü" takes two bytes.
 test.each<[string | undefined, Completion]>([
   [undefined, {}],
   [undefined, { outcome: "REJECTED", contentType: "ü".repeat(255), metadata: metadata(16) }],
@@ -97,6 +102,7 @@ test.each<[string | undefined, Completion]>([
 test("the limits on an event's time are exact to the millisecond, with five minutes for skew", () => {
   const now = Date.UTC(2026, 4, 1, 12);
   const [minute, hour] = [60_000, 3_600_000];
+  // The retention is one hour, so an event is too old from 60 - 5 = 55 minutes.
   const isTooOldAt = (ms: number): boolean => isTooOld(new Date(now + ms), now, hour);
   expect(isTooOld(undefined, now, hour)).toBe(false);
   expect([isTooOldAt(0), isTooOldAt(5 * minute), isTooOldAt(-55 * minute + 1)]).toEqual([false, false, false]);
@@ -113,6 +119,7 @@ test("key hashes and encoded maps match the Go SDK's bytes", async () => {
 });
 
 describe("replay of a stored row", () => {
+  // The outcome is 0 for an unfinished record, 1 for success and 2 for a rejection.
   const row = { digests: "{}", outcome: "1", omitted: "0", content_type: "", metadata: "", body: null, recorded_ms: "0" };
   const event: WarifuEvent = { consumer: "c", id: "e" };
 

@@ -1,3 +1,5 @@
+/** The Go and TypeScript SDKs can share one inbox table, which records events in the application's PostgreSQL database. */
+
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
@@ -74,6 +76,7 @@ export function goTests(open: OpenShop): void {
 
   test("ddl is what `warifu inbox ddl` prints, byte for byte", async () => {
     for (const dialect of ["postgres", "cockroach"] as const) {
+      // A table name may have 56 characters.
       for (const table of ["warifu_inbox", "app.seen", "x".repeat(56)]) {
         const { Text, Error } = await go.send({ Dialect: dialect, Table: table });
         expect([Error, ddl(dialect, table)]).toEqual(["", Text]);
@@ -91,6 +94,7 @@ export function goTests(open: OpenShop): void {
     await fc.assert(
       fc.asyncProperty(deliveries, async (delivery) => {
         await shop.observer.query("TRUNCATE warifu_inbox, by_go");
+        // Each SDK writes to its own table, and the rows must be equal.
         const inNode = await applyInNode(shop, "warifu_inbox", delivery);
         const inGo = await go.send(goRequestOf(shop.connection, "by_go", delivery));
         expect([inNode.decision, inGo.Error, inGo.Applied]).toEqual(["GRANTED", "", true]);
@@ -98,6 +102,7 @@ export function goTests(open: OpenShop): void {
           SELECT key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, body, expires_at - recorded_at FROM warifu_inbox
           EXCEPT SELECT key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, body, expires_at - recorded_at FROM by_go`);
         expect(rows).toEqual([]);
+        // Each SDK then replays from the other's table.
         const replayedInNode = await applyInNode(shop, "by_go", delivery);
         const replayedInGo = await go.send(goRequestOf(shop.connection, "warifu_inbox", delivery));
         expect([replayedInNode.decision, replayedInGo.Replayed]).toEqual(["DUPLICATE", true]);
@@ -119,12 +124,14 @@ export function goTests(open: OpenShop): void {
       applyInNode(shop, "warifu_inbox", delivery(id, content)).then((r) => r.decision);
     const inGo = (id: string, content: number): Promise<GoResponse> =>
       go.send(goRequestOf(shop.connection, "warifu_inbox", delivery(id, content)));
+    // The second argument is the event's content. TypeScript writes E1, and Go writes E2.
     expect([
       await inNode("E1", 1), (await inGo("E1", 2)).Mismatch, (await inGo("E1", 1)).Replayed,
     ]).toEqual(["GRANTED", true, true]);
     expect([(await inGo("E2", 1)).Applied, await inNode("E2", 2), await inNode("E2", 1)]).toEqual([
       true, "MISMATCH", "DUPLICATE",
     ]);
+    // A record without an outcome is in doubt: its handler may or may not have finished.
     await shop.observer.query("UPDATE warifu_inbox SET outcome = 0");
     expect([await inNode("E2", 1), (await inGo("E1", 1)).InDoubt]).toEqual(["IN_DOUBT", true]);
   });
@@ -149,6 +156,7 @@ export function goTests(open: OpenShop): void {
       ...(await Promise.all(inNode)).map((r) => r.decision === "GRANTED"), ...(await Promise.all(inGo)).map((a) => a.Applied),
     ];
     expect(applied.filter(Boolean)).toHaveLength(1);
+    // One effect took three of the 100 items.
     await shop.expectQuantityAndRecords(97, 1);
   });
 }

@@ -1,3 +1,5 @@
+/** Kills consumers of the PostgreSQL inbox with SIGKILL. A shop starts with 100 of "item" and none of "snack". */
+
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
@@ -54,6 +56,7 @@ export function killTests(open: OpenShop): void {
     const shop = await open();
     for (const [id, by, output, total, records] of orderTable) {
       const lines = await deliverAndKill(shop, { id, item: "snack", by, stop: "committed" });
+      // The last line is the step "committed", and the result comes before it.
       expect([id, lines.at(-2)]).toEqual([id, output]);
       await shop.expectQuantityAndRecords(total, records, "snack");
     }

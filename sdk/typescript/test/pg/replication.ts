@@ -15,6 +15,7 @@ test("run does not accept an event whose commit the synchronous standby has not 
     await Promise.all([synchronousPool.end(), shop.close()]);
     await server.stop();
   });
+  // Canceling the wait makes COMMIT succeed locally. Neither that delivery nor its duplicate may report success.
   for (const delivery of ["first", "duplicate"]) {
     const outcomes: unknown[] = [];
     const recordOutcome = (outcome: unknown): number => outcomes.push(outcome);
@@ -24,6 +25,7 @@ test("run does not accept an event whose commit the synchronous standby has not 
     await running;
     expect.soft(outcomes[0], delivery).toMatchObject({ kind: "UNAVAILABLE", notApplied: false });
   }
+  // A connection that needs no standby sees the local commit, which took three of the 100 items.
   expect((await deliver(shop.pool, "E1", -3)).decision).toBe("DUPLICATE");
   await shop.expectQuantityAndRecords(97, 1);
 });

@@ -1,3 +1,5 @@
+/** Tests which errors make the PostgreSQL inbox retry a transaction, and what a consumer does with the message afterwards. */
+
 import { expect, test } from "vitest";
 import { disposition, dispositionOf } from "../../src/api/disposition.js";
 import { WarifuError } from "../../src/api/error.js";
@@ -16,9 +18,11 @@ test.each<[unknown, boolean]>([
   ["40001", false],
   [new Error("other"), false],
   [invalid("consumer", "none"), false],
+  // SQLSTATEs of conflicts, lock timeouts, shutdowns and connection failures.
   ...[
     "40001", "40003", "40P01", "55P03", "57P01", "57P02", "57P03", "53300", "08000", "08006", "CR000",
   ].map((s): [unknown, boolean] => [errorWithCode(s), true]),
+  // SQLSTATEs that a retry would not fix, such as a unique violation, and codes that are not SQLSTATEs.
   ...[
     "23505", "25P02", "57014", "22P02", "40002", "", "0800", "EACCES",
   ].map((s): [unknown, boolean] => [errorWithCode(s), false]),
@@ -52,6 +56,7 @@ test("isRetryable terminates on a cyclic chain of causes", () => {
 const common = { accepted: false, local: false, expiresAt: undefined } as const;
 const stored = { outcome: "REJECTED", body: new Uint8Array(), contentType: "", metadata: {}, omitted: "NONE", completedAt: undefined } as const;
 
+// A disposition is the action on the broker's message. PARK moves it to a second queue, from which it is retried later.
 test.each<[InboxResult, string]>([
   [{ decision: "GRANTED", accepted: true, stored, expiresAt: undefined }, "ACK"],
   [{ ...common, decision: "DUPLICATE", accepted: true, stored, ownAttempt: false }, "ACK"],
@@ -64,6 +69,7 @@ test.each<[InboxResult, string]>([
 
 test("an INVALID error dead-letters the message only if it is about this event", () => {
   const nestedCallError = invalid("event_id", "short");
+  // This marks the error as thrown by a handler, so it concerns some other call.
   scopeError(nestedCallError, false);
   const kinds = [
     invalid("event_id", "short"), new TypeError("a pool"), errorWithCode("23505"), nestedCallError,

@@ -5,8 +5,8 @@ import type { Queryable } from "../../src/pg.js";
 import { reject } from "../../src/do/handler-error.js";
 
 /** An event whose digest is its change in quantity. */
-export function event(id: string, changeStock: number): WarifuEvent {
-  const value = new TextEncoder().encode(String(changeStock));
+export function event(id: string, by: number): WarifuEvent {
+  const value = new TextEncoder().encode(String(by));
   return { consumer: "stock", id, digests: [{ scheme: "plain/change.v1", value }] };
 }
 

@@ -1,3 +1,5 @@
+/** Tests the loop that deletes expired inbox records. By default, it starts a round of batches every minute. */
+
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Queryable } from "../../src/pg.js";
 import { createInbox } from "../../src/pg.js";
@@ -13,6 +15,7 @@ class FakeDatabase implements Queryable {
   unblock = (): void => undefined;
 
   query(text: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number }> {
+    // A batch reads the clock, selects up to a limit of expired keys, and deletes an array of keys.
     const keys = values?.[1];
     if (Array.isArray(keys)) return Promise.resolve({ rows: [], rowCount: keys.length });
     if (text.includes("now_ms")) {
@@ -61,6 +64,7 @@ test("the sweeper limits its batches, logs failures, waits out a clock jump and 
     await vi.advanceTimersByTimeAsync(ms);
     expect([db.batches, log.splice(0).join()]).toEqual([batches, expect.stringContaining(logText)]);
   };
+  // In batches of 10, 35 records take 4 batches, and 995 take 100 more. A round that fails or finds nothing takes one.
   await vi.advanceTimersByTimeAsync(1000);
   expect([db.batches, log]).toEqual([4, []]);
   db.records = 995;
@@ -69,6 +73,7 @@ test("the sweeper limits its batches, logs failures, waits out a clock jump and 
   db.fails = true;
   await advanceAndExpect(60_000, 105, "failed");
   db.fails = false;
+  // A jump of more than an hour pauses sweeping for ten minutes. The sweeper then uses the earlier of the two clocks.
   db.jumpMs = 2 * 3_600_000;
   await advanceAndExpect(60_000, 105, "jumped ahead");
   await advanceAndExpect(8 * 60_000, 105, "jumped ahead");

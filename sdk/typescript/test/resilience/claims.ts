@@ -1,4 +1,7 @@
-/** Scenarios about claims, leases and retention. */
+/**
+ * Scenarios about claims, leases and retention, which scenarios.ts runs with a new fixture each. `s.claim(id, decision)`
+ * claims an event under a new attempt and asserts the decision.
+ */
 
 import { expect } from "vitest";
 import { createScheme } from "../../src/digest/index.js";
@@ -78,6 +81,7 @@ async function leaseExpiresAtDeadline(s: Fixture): Promise<void> {
 }
 
 async function policyGovernsLeaseExpiry(s: Fixture): Promise<void> {
+  // With `hold`, an expired lease leaves the event in doubt for an operator. By default, another attempt takes over.
   s.policy({ hold: true });
   await s.expectGrant("withdrawal");
   s.server.clock.advance(leaseMs);
@@ -92,6 +96,7 @@ async function deadWorkerBlocksForOneLease(s: Fixture): Promise<void> {
   await s.expectGrant("e"); // its worker dies
   s.server.clock.advance(leaseMs);
   const { expiresAt } = await s.claim("e", "GRANTED");
+  // The record is kept for much longer than the lease that blocked the event.
   expect(expiresAt!.getTime() - s.server.clock.now().getTime()).toBeGreaterThan(24 * hour);
 }
 
@@ -152,6 +157,7 @@ async function retentionSlides(s: Fixture): Promise<void> {
   for (const [id, sliding] of [["slides", true], ["stays", false]] as const) {
     s.policy({ windowMs: keptMs / 2, retentionMs: keptMs, sliding });
     await s.claimAndComplete(id, "x");
+    // Deliveries come 18, 36 and 54 hours after the completion. Only a sliding retention of 48 hours covers the last one.
     for (let n = 0; n < 2; n++) {
       s.server.clock.advance((keptMs * 3) / 8);
       await s.claim(id, "DUPLICATE");
@@ -217,6 +223,7 @@ async function expiredRecordIsIgnored(s: Fixture): Promise<void> {
 
 async function responsesIncludeExpiry(s: Fixture): Promise<void> {
   const { expiresAt, grant } = await s.claim("e", "GRANTED");
+  // The default retention is 48 hours.
   const want = new Date(s.server.clock.now().getTime() + 48 * hour);
   await s.client.complete(grant);
   expect([expiresAt, (await s.claim("e", "DUPLICATE")).expiresAt]).toEqual([want, want]);

@@ -8,7 +8,7 @@ import { event, newServer, runSimulated, second } from "./simulation.js";
 
 /** The most calls per caller, on average. */
 const roundsMax = 40;
-/** The fewest claims per request, on average. Simultaneous claims are batched, up to 500. */
+/** The fewest claims per request, on average. Simultaneous claims are batched, up to 500 per request. */
 const batchSizeMin = 50;
 
 test("one of many concurrent callers runs the handler, and their claims are batched", async () => {

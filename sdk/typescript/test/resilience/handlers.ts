@@ -1,4 +1,8 @@
-/** Scenarios about handlers, concurrent callers and operators. */
+/**
+ * Scenarios about handlers, concurrent callers and operators, which scenarios.ts runs with a new fixture each.
+ * `s.do(id, error)` delivers an event to a handler that increments `s.effects` and then throws `error`, if there is one.
+ * With the policy `hold`, an expired lease leaves the event in doubt until an operator resolves it.
+ */
 
 import { expect } from "vitest";
 import type { WarifuEvent } from "../../src/index.js";
@@ -40,6 +44,7 @@ async function retryableAndTerminal(s: Fixture): Promise<void> {
     expect(result).toMatchObject({ decision, accepted: true, stored: { outcome: "REJECTED" } });
     if ("stored" in result) expect(textOf(result.stored)).toBe("no");
   }
+  // Each of the three events ran once.
   expect(s.effects).toBe(3);
 }
 
@@ -126,6 +131,7 @@ async function batchingKeepsDecisions(s: Fixture): Promise<void> {
     expect(s.server.requests("claim") - sent < events.length, "batched").toBe(waitMs === undefined);
     return claims.map((a) => `${a.decision} ${String(a.accepted)} ${a.decision === "DUPLICATE" ? textOf(a.stored) : ""}`);
   };
+  // Each entry holds the decision, whether the event is accepted, and the replayed body.
   const want = ["IN_DOUBT false ", "DUPLICATE true x", "IN_PROGRESS false ", "TOO_OLD false ", "MISMATCH false ", "GRANTED false "];
   expect(await claimAll()).toEqual(want);
   expect(await claimAll(1)).toEqual(want);
@@ -144,10 +150,11 @@ async function brokersRedeliver(s: Fixture): Promise<void> {
   expect([s.effects, ...results.map((r) => r.accepted)]).toEqual([1, true, true, true]);
 }
 
+/** Redelivers two failed events, as from a dead-letter queue. Each must run a second time. */
 async function redriveRuns(s: Fixture): Promise<void> {
   s.policy({ hold: true });
   await expect(s.do("dead-lettered", retryable(failed))).rejects.not.toBeInstanceOf(WarifuError);
-  expect(await s.do("dead-lettered")).toMatchObject({ decision: "GRANTED" }); // within the window
+  expect(await s.do("dead-lettered")).toMatchObject({ decision: "GRANTED" }); // the retryable failure released it
   await expect(s.do("parked", failed)).rejects.toBe(failed);
   s.server.clock.advance(leaseMs);
   expect(await s.do("parked")).toMatchObject({ decision: "IN_DOUBT" });

@@ -31,6 +31,7 @@ test("the handler runs once when the server is killed during it, or before a cla
     throw new TypeError("the reply is lost");
   };
   await using client = createClient({ url, apiKey, fetch: lossy });
+  // The empty call kills the server during the handler instead.
   for (const call of ["", "/BatchClaim", "/BatchComplete"]) {
     const id = `killed at ${call === "" ? "work" : call}`;
     killAfterCall = call;
@@ -114,8 +115,9 @@ test("a grant from a killed server completes on another server behind the same a
   await rm(data, { recursive: true });
 });
 
-// The server is down, and the worker is killed during its second handler. The next process reconciles the journal: the
-// finished run has a result, and the interrupted run is unknown.
+// The server is down, so the worker fails open: it runs handlers without grants, and logs them in a local journal. It is killed
+// during its second handler. The next process reports the journal to the server: the finished run is recorded with its result,
+// and the interrupted run is unknown, which opens a finding for an operator.
 test("the journal of a worker killed while failing open is reconciled by the next process", async () => {
   await using server = await startDev();
   const program = await workerProgram();

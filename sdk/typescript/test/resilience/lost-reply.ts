@@ -50,6 +50,7 @@ async function runLifecycle(client: Client, id: string): Promise<bigint> {
   return held.fence;
 }
 
+// Each fault hits as many requests as the client tries, so that the call fails once. A soak run covers 1 to 4 requests.
 const faultsMin = soak(tries, 1);
 const faultsMax = soak(tries, tries + 1);
 
@@ -109,6 +110,7 @@ test("a claim with the same attempt ID recovers the outcome of a lost claim or c
   });
 });
 
+// During a store outage, a FAIL_OPEN client runs handlers without grants. It reconciles those runs with the server afterwards.
 test.each(Object.keys(faults))("each unprotected run is reported once when its reconciliation is %s", async (faultName) => {
   const server = newServer();
   server.consumer(consumer, { onUnavailable: "FAIL_OPEN" });
@@ -128,7 +130,7 @@ test.each(Object.keys(faults))("each unprotected run is reported once when its r
     expect(reconciled.map((r) => r.eventId)).toEqual(["a", "b"]);
     for (const id of ["a", "b"]) {
       expect(await client.do(event(id), ledger.handler(0))).toMatchObject({ decision: "DUPLICATE", local: false });
-      expect(ledger.fences(id)).toEqual([0n]);
+      expect(ledger.fences(id)).toEqual([0n]); // one run, which had no fencing token
       expect(textOf(server.lookup(consumer, id).stored!)).toBe(`of ${id}`);
     }
     await client.close();

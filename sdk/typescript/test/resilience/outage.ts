@@ -1,4 +1,7 @@
-/** Long outages of the store and of the server: every run is accounted for, and retries stay bounded. */
+/**
+ * Long outages of the store and of the server: every run is accounted for, and retries stay bounded. A consumer that fails open
+ * runs its handlers unprotected, without a grant. The client reports those runs later, and gets a settlement for each.
+ */
 
 import type { Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -99,12 +102,14 @@ function expectAllRunsAccountedFor(
     const ran = runs.get(key) ?? { protected: 0, unprotected: 0 };
     const { RECORDED = 0, COMPLETED = 0, RAN_TWICE = 0, ...others } = settled.get(key) ?? {};
     const all = ran.protected + ran.unprotected;
+    // A fail-open event ran once or twice, and at most once with a grant.
     expect([key, all >= 1, all <= 2, ran.protected <= 1]).toEqual([key, true, true, true]);
+    // Every unprotected run is settled, and a second run is reported as RAN_TWICE.
     expect([key, RECORDED + COMPLETED + RAN_TWICE, RAN_TWICE, others]).toEqual([key, ran.unprotected, all - 1, {}]);
     for (const consumer of [failOpenConsumer, failClosedConsumer]) expect(
       server.lookup(consumer, `e-${n}`).state,
     ).toBe("COMPLETED");
-    sum.protected += ran.protected + 1;
+    sum.protected += ran.protected + 1; // plus the fail-closed consumer's run
     sum.unprotected += ran.unprotected;
     sum.twice += RAN_TWICE;
   }
@@ -129,6 +134,7 @@ test("after a ten-minute outage, every event is complete and every duplicate run
   const events = await runSimulated(async () => {
     const producing = produce(tally, workers, performance.now() + beforeOutageMs + downMs + recoveryMs);
     await sleep(beforeOutageMs + 500); // handlers take 100 ms of each second
+    // The store is down for the first half of the outage, and the whole server for the second.
     const outage = server.storeOutage();
     await sleep(downMs / 2);
     outage.end();
@@ -164,8 +170,8 @@ function counting(inner: Transport): { readonly transport: Transport; readonly s
 const rate = 8; // per second
 const outageMs = 30 * second;
 
-// The retry budget allows a tenth more requests, plus ten resends for a client with little traffic. The one-second handlers
-// that are in flight when the outage starts complete after it.
+// The circuit breaker keeps most claims from the server. The one-second handlers that are in flight when the outage starts
+// complete after it.
 test.each(["hangs", "is down"])(
   "a server that %s for 30 s gets at most a third of the claims, and in-flight work completes",
   async (failure) => {
@@ -212,7 +218,8 @@ test.each(["hangs", "is down"])(
   },
 );
 
-// Completions bypass the circuit breaker, so only the retry budget limits them.
+// Completions bypass the circuit breaker, so only the retry budget limits them. It allows a tenth more requests, plus ten resends
+// for a client with little traffic.
 test.each(["hangs", "is down"])("a server that %s for 30 s is sent each completion 1.2 times at most", async (failure) => {
   const server = newServer();
   const { transport, sent } = counting(server.transport);

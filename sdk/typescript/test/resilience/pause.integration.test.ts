@@ -52,6 +52,7 @@ test("a worker paused past its lease cannot repeat the effect or overwrite the t
 
   for (const worker of workers) worker.resume();
   ignoresAbort.writeLine("go on");
+  // `applied` reports whether the handler ran to its end.
   await ignoresAbort.expect("the resource says 409", "STALE, applied: true");
   await obeysAbort.expect("LEASE_LOST, applied: false");
   await Promise.all(workers.map((w) => w.expectCleanExit()));

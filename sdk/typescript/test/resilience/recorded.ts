@@ -28,6 +28,8 @@ test("the handler runs once when the server is down for longer than the lease", 
 });
 
 const entries = (n: number): object => Object.fromEntries(Array.from({ length: n }, (_, i) => [i, ""]));
+// The limits are 4096 bytes and 16 entries of metadata, and 255 characters of content type. Every completion whose name does
+// not start with "valid" breaks a limit or has a field of the wrong type.
 const completions = Object.entries<unknown>({
   "valid size": { metadata: { k: "v".repeat(4095) } },
   "valid entries": { metadata: entries(16) },
@@ -47,6 +49,7 @@ const completions = Object.entries<unknown>({
   "rejected in lower case": { outcome: "rejected" },
 });
 
+// An unprotected run happens while the server is down. The client reports it when it closes.
 test.each([false, true])("an invalid completion is stored without its result, unprotected: %s", async (unprotected) => {
   await using server = await startDev();
   const options = { url: server.url, apiKey: server.apiKey };

@@ -11,8 +11,9 @@ const workers = 8;
 const events = soak(5, 200);
 const restarts = soak(4, 60);
 
-/** The faults of one delivery, and of one run of the server. */
+/** How many responses one delivery loses, and how long its handler takes. */
 const deliveryFault = fc.record({ lost: fc.integer({ min: 1, max: 2 }), takesMs: fc.nat(499) });
+/** How long the server runs, and whether it then crashes or restarts gracefully. */
 const shutdown = fc.record({ afterMs: fc.nat(1999), crash: fc.boolean() });
 const schedule = fc.record({
   deliveries: fc.array(
@@ -31,7 +32,7 @@ test("every event is accepted and runs once despite restarts, crashes and lost r
       const client = link.client({ tryTimeoutMs: second });
       for (const [n, { lost, takesMs }] of faults.entries()) {
         link.loseReplies(lost);
-        // Each event has two deliveries.
+        // Each pair of workers receives the same events.
         await deliverUntilAccepted(client, event(`${Math.floor(worker / 2)}-${n}`), ledger.handler(takesMs), { waitMs: second });
       }
     });
@@ -47,6 +48,7 @@ test("every event is accepted and runs once despite restarts, crashes and lost r
       for (let n = 0; n < events; n++) {
         const id = `${worker}-${n}`;
         const record = server.lookup(consumer, id);
+        // The handler finished exactly once, under the fencing token on record.
         expect([id, record.state, ledger.fences(id)]).toEqual([id, "COMPLETED", [record.fence]]);
         expect(textOf(record.stored!)).toBe(`of ${id}`);
       }

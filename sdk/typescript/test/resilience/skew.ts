@@ -41,6 +41,7 @@ test.each([
 });
 
 test.each([
+  // Columns: name, the event's age by the server's clock, and the decision or error. The retention is 48 hours.
   ["a minute in the future", -minute, "GRANTED"], ["an hour old", hour, "GRANTED"],
   ["an hour in the future", -hour, "INVALID"], ["three days old", 72 * hour, "TOO_OLD"],
 ])("an event that is %s is judged by the server's clock, not the client's", async (_, ageMs, want) => {
@@ -53,6 +54,7 @@ test.each([
 
 describe("a clock jump during a lease", () => {
   test.each([
+    // Columns: name, the jump, and whether the lease is lost.
     ["the server's clock jumps by less than the lease: the lease is kept", 5 * second, false],
     ["the server's clock jumps by more than the lease: the lease is lost", 11 * second, true],
     ["the server's clock jumps back: the lease is kept", -hour, false],
@@ -71,6 +73,8 @@ describe("a clock jump during a lease", () => {
   // After a machine sleeps, only its wall clock has advanced. Every extension fails, so the client must detect the expiry
   // itself.
   test.each([
+    // Columns: name, the jump, and when the 40 s lease is lost. The client checks its clocks every 10 s, and gives a lease
+    // up one second before it expires.
     ["the client's wall clock jumps past the lease: the lease is lost early", 41 * second, 10 * second],
     ["the client's wall clock jumps back: the lease is lost on time", -hour, 39 * second],
   ])("%s", async (_, jumpMs, lostAfterMs) => {

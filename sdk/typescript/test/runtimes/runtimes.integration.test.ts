@@ -22,6 +22,9 @@ const commands: readonly (readonly [name: string, program: () => string, args: r
   ["deno", deno, denoArgs],
 ];
 
+// Each test runs a script of this directory in another runtime. `tapStreams` is a proxy that counts HTTP batches and WebSocket
+// messages. `balance` is a proxy whose open connections can be frozen. Closing a script's stdin starts its last step.
+
 test.concurrent.each(commands)("%s claims, completes and replays events", async (name, program, args) => {
   expect(await runCommand(name, program(), args)).toEqual(expectedOutput);
 });
@@ -40,6 +43,7 @@ test.concurrent.each(commands)("%s reconnects when its connections to a server f
     balancer.freeze();
     running.child.stdin?.end();
   });
+  // frozen.js looks up an unknown event after the freeze, which succeeds only on a new connection.
   expect((await running).stdout).toBe("connected\nABSENT\n");
 });
 
@@ -74,6 +78,7 @@ test.concurrent("bun sends the same content types with the middleware, and in a 
   const received = JSON.parse(
     (await promisify(execFile)(bun(), args, { cwd: runtimesDirectory })).stdout,
   ) as Record<string, string[]>;
+  // For each kind of body, the script lists the response without the middleware, and then those with it.
   expect(received["text"]![0]).toBe("200 text/plain;charset=utf-8 4");
   for (const [kind, [bare, ...wrapped]] of Object.entries(received)) expect(new Set(wrapped), kind).toEqual(new Set([bare]));
 });

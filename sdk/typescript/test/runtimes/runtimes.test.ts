@@ -11,10 +11,12 @@ import { expect, test } from "vitest";
 import { root } from "../built.js";
 import { runtimesDirectory, expectedOutput, runCommand, runOnStreams, settings } from "./scenario.js";
 
+// `runCommand` runs program.js, which prints one line for each step of a scenario of claims, completions and replays.
 test.concurrent("node claims, completes and replays events", async () => {
   expect(await runCommand("node", process.execPath, [])).toEqual(expectedOutput);
 });
 
+// streams.js runs events until they use a WebSocket stream. It prints "idle" if no socket or timer then holds the process.
 test.concurrent("node uses streams, and an idle one does not keep it alive", async () => {
   expect(await runOnStreams("node", process.execPath, [])).toBe("idle\n");
 });

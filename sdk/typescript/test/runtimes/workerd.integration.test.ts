@@ -1,4 +1,7 @@
-/** One client at module scope on workerd, against a real server. */
+/**
+ * One client at module scope on workerd (Cloudflare Workers), against a real server. Requests share the client, but workerd
+ * cancels a request's I/O when that request ends.
+ */
 
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -29,6 +32,11 @@ beforeAll(async () => {
   };
 });
 
+/**
+ * Starts a worker with a new consumer. `post(route, key)` sends it a request, with the key "k" by default. Each handler adds its
+ * key to `backend.effects` and then awaits `backend.during`. `backend.down` fails every call to Warifu. A request with
+ * `{ end: true }` adds an entry to `backend.endings`, through which the test can kill it.
+ */
 async function start(settings: Partial<Settings> = {}, policy?: ConsumerPolicy) {
   const consumer = `c-${randomUUID()}`;
   if (policy) await real.subject().declare(consumer, policy);
@@ -102,7 +110,7 @@ describe.concurrent("when a request ends", () => {
 
   test.each([false, true])("a handler that is killed does not block retries (unprotected: %s)", async (unprotected) => {
     const worker = await start({ leaseMs: 3000 }, { onUnavailable: "FAIL_OPEN" });
-    await worker.post("policy");
+    await worker.post("policy"); // loads the policy before the outage
     worker.backend.down = unprotected;
     worker.backend.during = () => new Promise(() => undefined);
     const killed = worker.post("fetch", "k", { end: true }).catch(() => undefined);
@@ -120,7 +128,7 @@ describe.concurrent("when a request ends", () => {
     expect(replies.map(({ text }) => text)).toEqual(Array(10).fill("FAIL_CLOSED"));
     await real.subject().declare(worker.consumer, { onUnavailable: "FAIL_OPEN" });
     await waitUntil(async () => {
-      await worker.post("skipMinute");
+      await worker.post("skipMinute"); // advances the worker's clock
       return (await worker.post("policy")).text === "FAIL_OPEN";
     }, pollMs);
   });
@@ -167,6 +175,7 @@ describe.concurrent("during an outage", () => {
     expect(worker.backend.effects).toEqual(["k"]);
   });
 
+  // An unprotected run has no grant, because the consumer fails open. The client reports it to the server after the outage.
   test.each([false, true])("unprotected runs are reconciled (requests ended: %s)", async (end) => {
     const worker = await start({}, { onUnavailable: "FAIL_OPEN" });
     await worker.post("policy");

@@ -13,17 +13,21 @@ import {
 const { GRANTED, DUPLICATE, IN_PROGRESS, MISMATCH, TOO_OLD } = Decision;
 const { OK, STALE, RESULT_CONFLICT } = Status;
 
+// The consumers are declared in fixtures.ts. "plain" has the default policy, which keeps records for 48 hours. Under "hold",
+// an expired lease puts the event in doubt until an operator resolves it. `ownAttemptId` makes the first claim of an event.
 export function claimTests(onBoth: OnBoth): void {
   onBoth("a differing digest in any common scheme is a mismatch and leaves the record unchanged", async (s) => {
     type Digests = ReturnType<typeof digest>[];
     const claim = (consumer: string, eventId: string, attemptId: string, digests: Digests): Promise<ClaimResponse> =>
       s.rpc.claim({ consumer, eventId: s.prefix + eventId, attemptId, digests });
+    // `digest(value, scheme)` uses the scheme "raw-sha256" by default.
     expect((await claim("plain", "d", ownAttemptId, [digest("3")])).decision).toBe(GRANTED);
     expect((await claim("plain", "d", otherAttemptId, [digest("4")])).decision).toBe(MISMATCH);
     expect((await claim("plain", "d", ownAttemptId, [digest("4")])).decision).toBe(MISMATCH);
     expect((await claim("plain", "d", otherAttemptId, [digest("3"), digest("x", "jcs")])).decision).toBe(IN_PROGRESS);
     expect((await claim("plain", "d", otherAttemptId, [digest("x", "jcs")])).decision).toBe(MISMATCH); // no common scheme
     expect((await claim("plain", "d", otherAttemptId, [])).decision).toBe(MISMATCH);
+    // "lenient" accepts a claim that shares no scheme with the record.
     expect((await claim("lenient", "d", ownAttemptId, [digest("3")])).decision).toBe(GRANTED);
     expect((await claim("lenient", "d", otherAttemptId, [digest("x", "jcs")])).decision).toBe(IN_PROGRESS);
     expect((await claim("lenient", "d", otherAttemptId, [digest("4")])).decision).toBe(MISMATCH);
@@ -43,6 +47,8 @@ export function claimTests(onBoth: OnBoth): void {
 
   onBoth("a record keeps the operation and reference of the latest grant that set them", async (s) => {
     const event = { consumer: "plain", eventId: `${s.prefix}described` };
+    // Each step holds the fields that a grant sends, and the operation and reference that a lookup must then return.
+    // The 401-byte reference is cut to 255 bytes, at a character boundary.
     const steps = [
       [{ historyOperation: "POST /a\0", historyReference: `x${"é".repeat(200)}` }, ["POST /a\0", `x${"é".repeat(127)}`]],
       [{}, ["POST /a\0", `x${"é".repeat(127)}`]],
@@ -83,6 +89,7 @@ export function claimTests(onBoth: OnBoth): void {
     expect((await claim("too-old-granted", "old", 72)).decision).toBe(GRANTED);
   });
 
+  // A one-shot claim carries its completion in `record`, so one call both claims and completes the event.
   onBoth("a one-shot claim completes the event, and is safe to resend", async (s) => {
     const event = { consumer: "plain", eventId: `${s.prefix}shot` };
     const first = await s.rpc.claim({ ...event, attemptId: ownAttemptId, record: doneCompletion });
@@ -92,11 +99,13 @@ export function claimTests(onBoth: OnBoth): void {
       expect([decision, accepted, grant?.recorded, grant?.leaseRemaining]).toEqual([GRANTED, true, true, undefined]);
     }
     expect(again.grant?.fence).toBe(first.grant?.fence);
+    // The same attempt with a different completion is not a resend.
     const another = await s.rpc.claim({
       ...event, attemptId: ownAttemptId, record: { ...doneCompletion, result: bytes("else") },
     });
     expect([another.decision, another.ownAttempt, another.result?.result]).toEqual([DUPLICATE, true, bytes("done")]);
     expect((await s.rpc.claim({ ...event, attemptId: otherAttemptId, record: doneCompletion })).decision).toBe(DUPLICATE);
+    // While the event is in progress, only the holder's one-shot claim completes it.
     const held = { ...event, eventId: `${s.prefix}held` };
     const grant = await expectGrant(s, { ...held, attemptId: ownAttemptId });
     expect((await s.rpc.claim({ ...held, attemptId: otherAttemptId, record: doneCompletion })).decision).toBe(IN_PROGRESS);
@@ -143,6 +152,7 @@ export function ownerTests(onBoth: OnBoth): void {
     for (const change of [{ result: bytes("x") }, { outcome: Outcome.REJECTED }, { contentType: "x" }, { metadata: {} }]) {
       expect(await completeWith(change)).toBe(RESULT_CONFLICT);
     }
+    // A resend that omits the result still matches by its hash.
     const sum = new Uint8Array(await crypto.subtle.digest("SHA-256", doneCompletion.result));
     expect(await completeWith({ result: bytes(""), resultOmitted: ResultOmitted.TOO_LARGE, resultSha256: sum })).toBe(OK);
     expect((await s.rpc.claim({ ...event, attemptId: otherAttemptId })).result?.result).toEqual(doneCompletion.result);
@@ -160,7 +170,7 @@ export function ownerTests(onBoth: OnBoth): void {
       return Number(result.value.leaseRemaining?.seconds) + Number(result.value.leaseRemaining?.nanos) / 1e9;
     };
     await s.expireShortLease();
-    // At least one of the 2000 s has passed.
+    // "short" limits a grant to 2000 s in total, and one second has passed. The last two requests ask for less than is left.
     for (const lease of [seconds(2001), seconds(2000), seconds(1), undefined]) {
       const left = await extend(lease);
       expect(left).toBeLessThanOrEqual(1999);
@@ -201,6 +211,7 @@ export function ownerTests(onBoth: OnBoth): void {
     await Promise.all(events.map((event) => s.rpc.claim({ ...event, attemptId: ownAttemptId, record: large })));
     const { results } = await s.rpc.batchClaim({ items: events.map((event) => ({ ...event, attemptId: otherAttemptId })) });
     const omitted = results.map(({ result }) => (result.case === "claim" ? result.value.result?.resultOmitted : undefined));
+    // Four results of 256 KiB fill the 1 MiB. 0 means that the result is included.
     expect(omitted).toEqual([0, 0, 0, 0, ResultOmitted.BATCH_BUDGET]);
   });
 }
@@ -218,6 +229,7 @@ export function operatorTests(onBoth: OnBoth): void {
     await expect(s.rpc.claim({ ...retryEvent, attemptId: ownAttemptId })).rejects.toThrow("claim with a new attempt ID");
     const next = await expectGrant(s, { ...retryEvent, attemptId: otherAttemptId });
     expect([next.attempt, next.takeover, next.fence > (fences[1] ?? 0n)]).toEqual([2, Takeover.RELEASED, true]);
+    // An event that is in progress again can be neither resolved nor forgotten.
     await expect(s.resolveDone(retryEvent.consumer, retryEvent.eventId, "no")).rejects.toThrow();
     await expect(s.forget(retryEvent.consumer, retryEvent.eventId)).rejects.toThrow();
   });

@@ -1,4 +1,7 @@
-/** Time boundaries of the memory server, tested with a manual clock. Every interval excludes its end. */
+/**
+ * Time boundaries of the memory server, tested with a manual clock. Every interval excludes its end, and 0.001 ms is the
+ * clock's resolution. With `hold`, an expired lease puts the event in doubt instead of allowing another attempt.
+ */
 
 import { describe, expect, it } from "vitest";
 import type { ClaimResponse } from "../../src/gen/warifu/v1/claim_pb.js";
@@ -12,6 +15,7 @@ const hour = 3_600_000;
 const lease = 30_000;
 const event = { consumer: "c", eventId: "e" };
 
+/** Creates a consumer with a redelivery window of one hour and a retention of two. `expiresAt` counts from the start. */
 function setup(policy: ConsumerPolicy = {}) {
   const server = createMemoryServer({ start: new Date(1_700_000_000_000) });
   server.consumer("c", { windowMs: hour, retentionMs: 2 * hour, ...policy });
@@ -58,11 +62,13 @@ describe("a lease", () => {
     clock.advance(12_345.678);
     const { grant: again } = await claim(ownAttemptId);
     expect(again?.leaseRemaining).toMatchObject({ seconds: 17n, nanos: 654_322_000 });
+    // A retry delay is the rest of the lease, rounded up to a millisecond and capped at 5 s.
     expect((await claim(otherAttemptId)).retryAfter).toMatchObject({ seconds: 5n, nanos: 0 });
     clock.advance(15_000);
     expect((await claim(otherAttemptId)).retryAfter).toMatchObject({ seconds: 2n, nanos: 655_000_000 });
     const items = [{ ...event, attemptId: ownAttemptId, fence: grant?.fence ?? 0n, lease: seconds(60) }];
-    for (const left of [60n, 52n, 32n]) { // up to 100 s from the grant
+    // A grant may last 100 s in total. Extensions at 27.3 s, 47.3 s and 67.3 s therefore get 60 s, 52.7 s and 32.7 s.
+    for (const left of [60n, 52n, 32n]) {
       const result = (await rpc.extend({ items })).results[0]?.result;
       expect(result?.case === "extend" ? result.value.leaseRemaining?.seconds : result).toBe(left);
       clock.advance(left === 60n ? 20_000 : 20_000);
@@ -70,6 +76,7 @@ describe("a lease", () => {
   });
 
   it("can be completed after expiry, until another attempt is granted", async () => {
+    // Columns: the policy, the decision for another attempt after expiry, and the status of the late completion.
     for (const [policy, next, late] of [[{}, "GRANTED 2", "STALE"], [{ hold: true }, "IN_DOUBT", "OK"]] as const) {
       const { clock, claim, decide, complete } = setup(policy);
       const fence = (await claim(ownAttemptId)).grant?.fence;
@@ -105,11 +112,12 @@ describe("a record", () => {
     const first = await claim(ownAttemptId, { record: doneCompletion, digests: [digest("3")] });
     clock.advance(2 * hour);
     const next = await claim(otherAttemptId, { digests: [digest("4")] });
+    // The event starts over: this is its first attempt, and not a takeover.
     expect([next.grant?.attempt, next.grant?.takeover]).toEqual([1, 0]);
     expect(next.grant?.fence).toBeGreaterThan(first.grant?.fence ?? 0n);
   });
 
-  it("is kept for a window after the last write", async () => {
+  it("is kept for a redelivery window after the last write", async () => {
     const { clock, claim, complete, expiresAt } = setup();
     const fence = (await claim(ownAttemptId, { lease: seconds(3600) })).grant?.fence;
     expect(expiresAt()).toBe(2 * hour);
@@ -128,6 +136,7 @@ describe("a record", () => {
   it("with sliding retention is extended by a duplicate, in steps of at least a sixteenth", async () => {
     const { clock, decide, expiresAt } = setup({ sliding: true });
     await decide(ownAttemptId, { record: doneCompletion });
+    // A sixteenth of the two-hour retention is an eighth of an hour.
     clock.advance(hour / 8 - 0.001);
     expect([await decide(otherAttemptId), expiresAt()]).toEqual(["DUPLICATE", 2 * hour]);
     clock.advance(0.001);
@@ -146,6 +155,7 @@ describe("a record", () => {
 });
 
 describe("an old event", () => {
+  // The skew allowance is how far a producer's clock may be ahead of the server's: five minutes here.
   it("is TOO_OLD from exactly the retention minus the skew allowance", async () => {
     const { clock, decide } = setup();
     const eventTime = seconds(1_700_000_000);
@@ -163,9 +173,11 @@ describe("an old event", () => {
     server.consumer("c", { windowMs: hour, retentionMs: 10 * hour });
     clock.advance(2 * hour);
     expect(await decide(ownAttemptId, { eventTime: seconds(1_700_000_000) })).toBe("TOO_OLD");
+    // The new retention covers only events from more than the 300 s of skew allowance after the change.
     expect(await decide(ownAttemptId, { eventTime: seconds(1_700_000_000 + 3600 + 301) })).toBe("GRANTED 1");
   });
 
+  // CANNOT_TELL means that the server cannot rule out an earlier run, because its record may have expired.
   it("reconciles as CANNOT_TELL once its run is as old as the retention", async () => {
     const { clock, rpc } = setup();
     const ranAt = seconds(1_700_000_000);

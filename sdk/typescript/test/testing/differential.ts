@@ -13,7 +13,10 @@ import type { Event } from "./fixtures.js";
 import { bytes, digest, attemptUuid, policies, seconds } from "./fixtures.js";
 import { memorySubject, type Subject } from "./subject.js";
 
-/** One call. `fence` selects the n-th fencing token granted so far; 0 selects one that was never granted. */
+/**
+ * One call. `fence` selects the n-th fencing token granted so far; 0 selects one that was never granted. `record` and `result`
+ * are indexes into `results`. A digest is written "scheme=value". "retry" and "forget" are operator actions.
+ */
 type Op =
   | { readonly op: "claim"; readonly attempt: number; readonly digests: readonly string[]; readonly record: number }
   | { readonly op: "complete"; readonly attempt: number; readonly fence: number; readonly result: number }
@@ -161,6 +164,7 @@ function errorOf(error: unknown): unknown {
 
 const attemptId = attemptUuid(1);
 const ok = { consumer: "plain", eventId: "e", attemptId };
+/** A claim that also completes its event with this result. */
 const result = (more: MessageInitShape<typeof CompletionSchema>): MessageInitShape<typeof ClaimRequestSchema> =>
   ({ ...ok, record: { outcome: Outcome.SUCCEEDED, ...more } });
 const at = (fromNow: number): { seconds: bigint; nanos: number } => seconds(Math.floor(Date.now() / 1000) + fromNow);
@@ -186,6 +190,7 @@ const claims: MessageInitShape<typeof ClaimRequestSchema>[] = [
   result({ metadata: Object.fromEntries(many(17, (i) => [`k${String(i)}`, ""])) }), result({ metadata: { "": "x" } }), result({ metadata: { k: "v".repeat(4096) } }),
 ];
 
+/** An item of Reconcile, which reports a handler that ran without a grant. */
 const runOf = (more: object, i: number): MessageInitShape<typeof ReconcileItemSchema> =>
   ({ ...ok, eventId: `run${String(i)}`, evidence: Evidence.RAN, ranAt, ...more });
 const runs = [
@@ -205,6 +210,7 @@ function requestTests(both: Both): void {
 
   it("Claim and BatchClaim", async () => {
     for (const claim of claims) await expectSameResponse(async (rpc) => Decision[(await rpc.claim(claim)).decision]);
+    // Batches of mixed items, of none, of one more than the limit of 500, and of 500 very large items.
     await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: claims.slice(0, 30) })).results));
     await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: [] })).results));
     await expectSameResponse(async (rpc) => items((await rpc.batchClaim({ items: many(501, () => ok) })).results));

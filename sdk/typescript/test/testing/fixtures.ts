@@ -12,7 +12,7 @@ export type OnBoth = (name: string, test: (s: Subject) => Promise<void>) => void
 /** Longer than any test, so that a lease on the real server expires only where a test asks for a short one. */
 const leaseMs = 600_000;
 
-/** The consumers that are declared on both servers. */
+/** The consumers that are declared on both servers. With `hold`, an expired lease puts the event in doubt. */
 export const policies = {
   plain: { leaseMs },
   hold: { leaseMs, hold: true },

@@ -27,6 +27,7 @@ afterEach(() => { vi.useRealTimers(); });
 describe("fault injection", () => {
   it("loseReplies applies the request and drops its response", async () => {
     const { server, rpc } = setup();
+    // A fault takes the number of requests to affect, and optionally one method. `hits` counts the affected requests.
     const fault = server.loseReplies(1, "complete");
     const { grant } = await rpc.claim({ ...event, attemptId: ownAttemptId });
     const complete = { ...event, attemptId: ownAttemptId, fence: grant?.fence ?? 0n, completion: doneCompletion };
@@ -56,6 +57,7 @@ describe("fault injection", () => {
     expect([await codeOf(rpc.lookup(event)), down.hits]).toEqual(["ok", 3]);
   });
 
+  // A link is one client's network path to the server.
   it("a link's fault affects only that link, and a server's fault affects every link", async () => {
     const { server, rpc } = setup();
     const link = server.newLink();
@@ -66,6 +68,7 @@ describe("fault injection", () => {
     server.unavailable(0);
     expect([await codeOf(cut.lookup(event)), await codeOf(rpc.lookup(event))]).toEqual(["Unavailable", "Unavailable"]);
     server.heal();
+    // The link carried three lookups. The server saw two of them, and the two that `rpc` sent.
     expect([await codeOf(cut.lookup(event)), link.requests(), server.requests()]).toEqual(["ok", 3, 4]);
   });
 
@@ -116,6 +119,7 @@ describe("a store outage", () => {
     expect((await rpc.claim(open)).decision).toBe(Decision.UNPROTECTED);
     const closed = { ...open, onUnavailable: OnUnavailable.FAIL_CLOSED };
     const { results } = await rpc.batchClaim({ items: [open, { ...event, attemptId: otherAttemptId }, closed] });
+    // The two items that fail closed get an error with a retry delay of 500 ms.
     expect(results.map(({ result: r }) => (r.case === "claim" ? r.value.decision : r.value?.info?.retryAfter?.nanos))).toEqual([
       Decision.UNPROTECTED, 500_000_000, 500_000_000,
     ]);
@@ -127,6 +131,7 @@ describe("a store outage", () => {
     expect(await codeOf(rpc.getPolicy({ consumer: "c" }))).toBe("ok");
     outage.end();
     outage.end();
+    // The outage hit one claim, three batch items and the four calls above.
     expect([outage.hits, server.lookup("open", "e").state]).toEqual([8, "ABSENT"]);
     expect((await rpc.complete(complete)).state).toBe(State.COMPLETED);
     server.storeOutage();
@@ -160,6 +165,7 @@ describe("a waiting claim", () => {
     server.clock.advance(29_999);
     server.clock.advance(1);
     const { grant } = await waiting;
+    // The second attempt waited 30 s, and got a full lease of 30 s.
     expect([grant?.attempt, grant?.waited?.seconds, grant?.leaseRemaining?.seconds]).toEqual([2, 30n, 30n]);
   });
 
@@ -169,6 +175,7 @@ describe("a waiting claim", () => {
     server.clock.run();
     await rpc.claim({ ...event, attemptId: ownAttemptId, lease: seconds(5) });
     const decisions: Decision[] = [];
+    // Attempt 2 waits for 3 s, and attempt 3 for 20 s.
     for (const [n, wait] of [[2, 3], [3, 20]] as const) {
       void rpc.claim({ ...event, attemptId: attemptUuid(n), wait: seconds(wait) }).then((r) => decisions.push(r.decision));
     }
@@ -176,6 +183,7 @@ describe("a waiting claim", () => {
     expect(decisions).toEqual([]);
     await vi.advanceTimersByTimeAsync(1);
     expect(decisions).toEqual([Decision.IN_PROGRESS]);
+    // The lease expires at 5 s, and a waiting claim is rechecked every 250 ms.
     await vi.advanceTimersByTimeAsync(2300);
     expect(decisions).toEqual([Decision.IN_PROGRESS, Decision.GRANTED]);
   });
@@ -200,6 +208,7 @@ describe("operator actions", () => {
     server.consumer("c", { attemptsMax: 1 });
     await rpc.claim({ ...event, attemptId: ownAttemptId });
     expect(() => { server.resolveDone("c", "e"); }).toThrow("cannot resolve e of c: not allowed in state IN_PROGRESS");
+    // The lease of the only allowed attempt expires. The event's outcome is then unknown, which is called in doubt.
     server.clock.advance(30_000);
     expect([server.lookup("c", "e").state, server.lookup("c", "e").attempt]).toEqual(["IN_DOUBT", 1]);
     server.resolveDone("c", "e", { body: "x", metadata: { b: "2", a: "1" }, outcome: "REJECTED" });
@@ -246,6 +255,7 @@ it("finishes granted work after its policy is tightened", async () => {
   expect((await rpc.complete({ ...event, attemptId: ownAttemptId, fence, completion: doneCompletion })).status).toBe(Status.OK);
 });
 
+// The waiting claim knows that another attempt held the event, so it gets an error instead of UNPROTECTED.
 it("does not fail open for a long poll that saw a lease", async () => {
   const { server, rpc } = setup();
   server.consumer("c", { onUnavailable: "FAIL_OPEN" });

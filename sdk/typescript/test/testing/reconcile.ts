@@ -1,4 +1,7 @@
-/** Contract tests of Reconcile, which reports runs that happened without a grant. */
+/**
+ * Contract tests of Reconcile, by which a client reports handlers that ran without a grant during an outage. The server
+ * settles each run: it records it if it can, and opens a finding for an operator if the event may have run twice.
+ */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { expect } from "vitest";
@@ -17,8 +20,13 @@ interface Extra {
   readonly digests?: ReturnType<typeof digest>[];
   readonly completion?: typeof doneCompletion;
 }
+/** What the client knows: the handler finished, it may have run, or the client gave up its claim before it started. */
 const evidences = { ran: Evidence.RAN, may: Evidence.MAY_HAVE_RUN, abandoned: Evidence.NOT_STARTED };
-/** One reported run. `name` selects the event. `first` and `again` are the results of the first report and of a resend. */
+/**
+ * One reported run. `name` selects an event, which the first test puts into a state under `ownAttemptId`. `first` and `again`
+ * are the results of the first report and of a resend: the settlement, the record's state, and whether there is a finding.
+ * Rows apply in order, so a row sees the changes of earlier rows for the same event.
+ */
 type Row = readonly [name: string, attemptId: string, kind: keyof typeof evidences, first: string, again: string, more?: Extra];
 
 const secondsNow = Math.floor(Date.now() / 1000);
@@ -54,6 +62,7 @@ const rows: readonly Row[] = [
 export function reconcileTests(onBoth: OnBoth): void {
   onBoth("each run is settled according to the stored record, and a resend applies nothing twice", async (s) => {
     const event = (name: string): Event => ({ consumer: "plain", eventId: s.prefix + name });
+    // "absent", "old" and "nothing" have no record.
     await claimWithLongLease(s, event("own"));
     await claimWithLongLease(s, event("held"));
     await claimWithLongLease(s, event("lost"));
@@ -68,6 +77,7 @@ export function reconcileTests(onBoth: OnBoth): void {
     expect(await reconcileRows(s, event)).toEqual(rows.map((row) => row[3]));
     expect(await reconcileRows(s, event)).toEqual(rows.map((row) => row[4]));
 
+    // A reconciled run is replayed with its time. One that was reported without a completion has no result to replay.
     const replay = await s.rpc.claim({ ...event("absent"), attemptId: otherAttemptId });
     const at = new Date(secondsNow * 1000).toISOString().replace(".000", "");
     expect(replay.result?.metadata).toEqual({ order: "1", "warifu.unprotected_at": at });
@@ -75,6 +85,7 @@ export function reconcileTests(onBoth: OnBoth): void {
     expect([unknown.result?.outcome, unknown.result?.resultOmitted]).toEqual([Outcome.SUCCEEDED, ResultOmitted.UNPROTECTED]);
   });
 
+  // The first attempt's lease expired, so it may have had its effect. Attempts 3 and 4 end without one.
   onBoth("a released attempt does not hide an earlier one's expired lease", async (s) => {
     const event = { consumer: "plain", eventId: `${s.prefix}hidden` };
     await claimWithShortLease(s, event);

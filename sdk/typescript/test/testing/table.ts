@@ -36,6 +36,8 @@ const hitAttemptCap = (s: Subject, event: Event): Promise<ClaimResponse> => s.rp
 const { GRANTED, DUPLICATE, IN_PROGRESS, IN_DOUBT } = Decision;
 const { OK, STALE } = Status;
 
+// Under HOLD, an expired lease puts the event in doubt: no attempt is granted until an operator resolves it. The consumer
+// "capped" allows one attempt, so its expired lease has the same result.
 const rows: readonly Row[] = [
   {
     state: "absent", consumer: "plain", arrange: () => Promise.resolve(1n), other: GRANTED, own: GRANTED, extend: STALE,
@@ -82,6 +84,7 @@ const rows: readonly Row[] = [
 export function stateTableTests(onBoth: OnBoth): void {
   for (const row of rows) {
     onBoth(row.state, async (s) => {
+      // Each call gets a separate event in the row's state, so that the calls do not affect each other.
       const cells = ["other", "own", "extend", "complete", "release", "stranger"] as const;
       const event = (cell: string): Event => ({ consumer: row.consumer, eventId: `${s.prefix}${cell}` });
       const reached = Object.fromEntries(
@@ -100,6 +103,7 @@ async function checkRow(s: Subject, row: Row, eventFor: (cell: string) => Arrang
   const untouched = eventFor("stranger");
   const record = await s.rpc.lookup(untouched);
   expect(record.record?.state).toBe(row.lookupState);
+  // A non-owner has either another attempt ID or another fencing token.
   for (const [attemptId, fence] of [[otherAttemptId, untouched.fence], [ownAttemptId, untouched.fence + 1n]] as const) {
     const nonOwner = { ...untouched, attemptId, fence };
     const stale = [await s.rpc.release(nonOwner), await s.rpc.complete({ ...nonOwner, completion: doneCompletion })];
@@ -111,6 +115,7 @@ async function checkRow(s: Subject, row: Row, eventFor: (cell: string) => Arrang
   expect(otherClaim.decision).toBe(row.other);
   expect(otherClaim.grant?.takeover ?? Takeover.UNSPECIFIED).toBe(row.takeover ?? Takeover.UNSPECIFIED);
   if (otherClaim.grant !== undefined) expect(otherClaim.grant.fence).toBeGreaterThan(eventFor("other").fence);
+  // The protocol version is 1.
   expect([otherClaim.accepted, otherClaim.protocolVersion, otherClaim.consumer, otherClaim.eventId]).toEqual([
     row.other === DUPLICATE, 1, row.consumer, eventFor("other").eventId,
   ]);

@@ -15,12 +15,14 @@ vi.mock("@tanstack/react-router", async (real) => ({
 
 afterEach(cleanup);
 
+// A claim is in doubt when its lease expired with an unknown outcome. It can be assigned to the operator who will resolve it.
 const claim = (eventId: string, fence = 3n, state = State.IN_DOUBT): ClaimRecord =>
   create(ClaimRecordSchema, { consumer: "bank", eventId, fence, state });
 const assignment = (eventId: string, assignee: string, fence = 3n): Assignment =>
   create(AssignmentSchema, { consumer: "bank", eventId, fence, assignee });
 
 describe("an assignment", () => {
+  // The assignment of "b" is for an older fence, so only "a" counts as assigned.
   const all = new Map([assignment("a", "Ann"), assignment("b", "Bo", 2n)].map((a) => [claimKey(a), a]));
 
   test("applies only while the claim is in doubt under the same fence", () => {

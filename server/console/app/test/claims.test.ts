@@ -74,6 +74,7 @@ describe("filters", () => {
 
 describe("the explanation of a record", () => {
   // Columns: name, record, the next claim's decision, expected text, and whether the operator gets advice.
+  // After a lease expires, REGRANT allows another attempt, and HOLD leaves the event in doubt until an operator resolves it.
   const rows: [string, ClaimRecord, string, RegExp, boolean][] = [
     [
       "completed",

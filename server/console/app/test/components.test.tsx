@@ -30,6 +30,7 @@ afterEach(() => {
 
 const hostileText = '"><img src=x onerror=alert(1)>\u202e';
 
+// A claim in doubt has an unknown outcome, which an operator must resolve. Its fence is 2^53 + 1, which a double cannot hold.
 const inDoubt = create(ClaimRecordSchema, {
   consumer: "orders",
   eventId: hostileText,
@@ -169,6 +170,7 @@ test("signing in sends the trimmed key and does not store it in the browser", as
 });
 
 describe("the capacity planner", () => {
+  // A figure's basis states how it was obtained, such as by measurement or extrapolation.
   test("shows the basis of its figures, and accepts an uploaded measurement", async () => {
     const sent: PlanCapacityRequest[] = [];
     renderWithServer(<CapacityView />, (router) => {

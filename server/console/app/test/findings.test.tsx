@@ -13,6 +13,7 @@ vi.mock("@tanstack/react-router", async (real) => ({
 
 afterEach(cleanup);
 
+// A finding is a problem that is recorded for an operator, such as an event that ran twice.
 describe("resolving all matching findings", () => {
   const finding = (id: string, kind = "reconcile.ran_twice"): Finding =>
     create(FindingSchema, { id, kind, consumer: "orders", eventId: `event ${id}`, state: FindingState.OPEN, version: 3n });
@@ -39,6 +40,7 @@ describe("resolving all matching findings", () => {
     fireEvent.change(screen.getByLabelText(/Reason/), { target: { value: "seen" } });
     fireEvent.click(screen.getByRole("button", { name: "Resolve all" }));
     await screen.findByText("2 resolved, 1 skipped");
+    // Each update holds the finding's ID, its expected version and the reason.
     expect(updates).toEqual(["a 3 seen", "c 3 seen"]);
     expect(screen.getByText(/orders: event b/)).toBeDefined();
   });

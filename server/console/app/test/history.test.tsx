@@ -30,12 +30,13 @@ const lastStep = (...all: Entry[]): ReturnType<typeof stepOf> =>
   );
 
 test.each([
+  // Columns: name, the earlier entries, the number of the new attempt, and whether it is shown as a takeover.
   ["an expired lease", [expired], 2, true],
   ["an expired lease and deferred deliveries", [expired, deliveries(Decision.IN_PROGRESS)], 2, true],
   ["an operator's retry", [expired, retry], 2, false],
   ["a release", [attempt(1, AttemptStatus.RELEASED)], 2, false],
   ["dropped entries", [expired], 9, false],
-])("whether an attempt after %s is a takeover", (_, before, number, want) => {
+])("an attempt is shown as a takeover only if an expired lease led to it: after %s", (_, before, number, want) => {
   expect(lastStep(...before, attempt(number, AttemptStatus.SUCCEEDED)).note.includes("Took over")).toBe(want);
 });
 
@@ -84,6 +85,7 @@ test("an audit actor is named by its key, with or without a person", () => {
   expect(["k1", "k1 (ann@example.com)", "k2", "warifu dev"].map((a) => keyNameOf(names, a))).toEqual(["deploy", "deploy", "", ""]);
 });
 
+// Of three duplicates, `observedCount` came from clients in observe mode, which run the handler regardless.
 test.each([
   [3n, "3 deliveries would have been suppressed"],
   [1n, "2 deliveries suppressed, and 1 delivery would have been suppressed"],

@@ -60,6 +60,7 @@ describe("automatic refresh", () => {
       false,
       false,
     ]);
+    // The limit is 100,000 scanned records in total.
     expect(on.refetchInterval({ state: { data: { pages: [{ scanned: 60_000 }, { scanned: 60_000 }] } } })).toBe(false);
     expect(listRefreshOptions(0).refetchInterval(pages(1))).toBe(false);
   });
@@ -76,6 +77,7 @@ describe("signing out leaves the page only if the session has ended", () => {
   };
 
   test.each([
+    // Columns: name, the response to DELETE, the response to the GET that checks the session, and whether the page is left.
     [
       "the DELETE succeeds", () => Promise.resolve(new Response(null, { status: 204 })),
       () => Promise.reject(new Error("not asked")), true,
@@ -123,6 +125,7 @@ test("a form that is submitting cannot be resubmitted or closed", () => {
   expect([submit, close].map((f) => f.mock.calls.length)).toEqual([0, 0]);
 });
 
+// The server deduplicates administrative changes by their change ID, so a retry must reuse it.
 test("the same change keeps its change ID, and a different change gets another", () => {
   const { result } = renderHook(() => useChangeId());
   const [first, other, again] = [result.current(["r", 1]), result.current(["r", 2]), result.current(["r", 1])];
@@ -159,7 +162,7 @@ test("j, k, Enter and x move between rows and act on them, unless a dialog is op
   press("Enter");
   press("k");
   press("x");
-  press("Escape");
+  press("Escape"); // the row loses focus, so the next x does nothing
   press("x");
   expect([opened.mock.calls, selected.mock.calls]).toEqual([[["b"]], [["a"]]]);
   rerender(
@@ -175,6 +178,7 @@ test("j, k, Enter and x move between rows and act on them, unless a dialog is op
 describe("the cursor follows its claim when the list changes", () => {
   const claims = ["a", "b", "c"].map((eventId) => create(ClaimRecordSchema, { consumer: "orders", eventId }));
   test.each([
+    // Columns: name, the cursor's claim and previous row, and its row in the list a, b, c.
     ["the claim has not moved", { key: "orders\nb", row: 1 }, 1],
     ["the claim moved down", { key: "orders\nc", row: 1 }, 2],
     ["the claim moved up", { key: "orders\na", row: 2 }, 0],

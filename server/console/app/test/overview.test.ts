@@ -14,6 +14,7 @@ import { tenantRows } from "../src/platform/tenant-rows";
 import { claim, complete } from "../src/playground/simulated-worker";
 import { readMonth, recentMonths, usageCsv } from "../src/usage/monthly-report";
 
+// A client in observe mode runs every handler, and only reports what would have been decided.
 test("observed duplicates are not counted as prevented", () => {
   const counts = { granted: 5n, observed_duplicate: 4n, observed_mismatch: 1n };
   const totals = Object.entries(counts).map(([decision, count]) => ({ decision, count }));
@@ -25,7 +26,7 @@ test("observed duplicates are not counted as prevented", () => {
 const minute = 60_000;
 const start = Date.UTC(2026, 2, 2, 12);
 
-/** An hour of traffic that ends 30 s into its last step. */
+/** An hour of traffic in 60 steps, which ends 30 s into the last. `granted` maps a step's index to its count. */
 function hourOf(granted: Readonly<Record<number, bigint>>, endMs = 59.5 * minute): GetTrafficResponse {
   return create(GetTrafficResponseSchema, {
     startTime: timestampFromMs(start),
@@ -42,6 +43,7 @@ const totalsOf = (counts: Readonly<Record<string, bigint>>): DecisionCount[] =>
 describe("traffic", () => {
   test("the summary counts every claim, and leaves failures out of the duplicate ratio", () => {
     const totals = totalsOf({ granted: 9n, duplicate: 5n, in_progress: 2n, mismatch: 1n, too_old: 2n, in_doubt: 1n, failed: 4n });
+    // The problems are mismatch, too_old, in_doubt and failed: 1 + 2 + 1 + 4. The ratio is 5 of the 20 claims that did not fail.
     expect(summarize(totals)).toEqual({ claims: 24, granted: 9, duplicates: 5, problems: 8, duplicateRatio: 0.25 });
     expect(summarize(totalsOf({ failed: 1n })).duplicateRatio).toBeUndefined();
   });
@@ -54,6 +56,7 @@ describe("traffic", () => {
   });
 
   test("the time before the first claim does not dilute a rate", () => {
+    // The time runs from the start of the first step with claims, and is at least 10 s.
     expect(activeSeconds(hourOf({ 59: 300n }))).toBe(30);
     expect(activeSeconds(hourOf({ 57: 1n }))).toBe(150);
     expect(activeSeconds(hourOf({ 59: 300n }, 59 * minute))).toBe(10);
@@ -69,6 +72,7 @@ describe("traffic", () => {
   });
 
   test("a shortened table keeps a bounded number of notable rows", () => {
+    // The first two rows stay, followed by up to two notable (here, even) ones.
     expect(shortlist([1, 2, 3, 4, 5, 6, 7, 8], 2, (n) => n % 2 === 0)).toEqual([1, 2, 4, 6]);
   });
 });
@@ -190,6 +194,7 @@ describe("health", () => {
     expect(flaggedLabels(metrics)).toEqual([label]);
   });
 
+  // Of 100 lookups of absent keys, the Bloom filter ruled out 99.
   test("false positives are measured against negatives", () => {
     expect(
       falsePositives(

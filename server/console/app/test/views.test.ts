@@ -49,7 +49,7 @@ test.each([
   [["admin:tenant"], tenantAdminPages],
   [["admin:platform"], ["Overview", "Tenants"]],
 ])("the scopes %j show the pages %j", (scopes, want) => {
-  expect(navItemsFor(session(scopes)).map((policy) => policy.label)).toEqual(want);
+  expect(navItemsFor(session(scopes)).map((item) => item.label)).toEqual(want);
   expect(hasScope(session(scopes), "resolve")).toBe(scopes.includes("resolve"));
 });
 
@@ -61,8 +61,8 @@ test("a refresh interval of 0 also disables refresh on focus and reconnect", () 
 describe("the audit log export", () => {
   test.each(["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", "\r=1", "＝1"])(
     "prefixes %j so that a spreadsheet does not run it as a formula",
-    (bigintAsString) => {
-      expect(csvField(bigintAsString).replace(/^"/, "")).toMatch(/^'/);
+    (text) => {
+      expect(csvField(text).replace(/^"/, "")).toMatch(/^'/);
     },
   );
 
@@ -71,8 +71,8 @@ describe("the audit log export", () => {
     ['a,"b"', '"a,""b"""'],
     ["two\nlines", '"two\nlines"'],
     ["", ""],
-  ])("quotes the CSV field %j only if needed", (bigintAsString, want) => {
-    expect(csvField(bigintAsString)).toBe(want);
+  ])("quotes the CSV field %j only if needed", (text, want) => {
+    expect(csvField(text)).toBe(want);
   });
 
   test("writes an entry as CSV and as JSON", () => {
@@ -91,6 +91,7 @@ describe("the audit log export", () => {
   });
 });
 
+// After a lease expires, REGRANT (the default) allows another attempt, and HOLD waits for an operator.
 describe("policies", () => {
   const policy = create(ConsumerPolicySchema, {
     onLeaseLoss: OnLeaseLoss.HOLD,
@@ -145,9 +146,11 @@ test.each([
   [{ expiresAt: timestampFromMs(0) }, "expired"],
   [{ revokedAt: timestampFromMs(0), expiresAt: timestampFromMs(9e12) }, "revoked"],
 ])("a key with %o is %s", (init, want) => {
+  // The current time is 1000 ms after the epoch.
   expect(keyState(create(KeySchema, init), 1000)).toBe(want);
 });
 
+// A finding is a problem that is recorded for an operator.
 test("known kinds of findings have labels, and an unknown kind shows its name", () => {
   expect(kindOf("reconcile.ran_twice").label).toBe("Ran twice");
   expect(kindOf("quota.keys").description).toContain("keys");
@@ -164,6 +167,7 @@ test("quota usage is a percentage capped at 100, and undefined without a limit",
 
 describe("the capacity planner", () => {
   test("the rate slider is logarithmic", () => {
+    // Twenty steps multiply the rate by ten.
     expect([0, 20, 60, 66, rateSteps].map(rateAt)).toEqual([1, 10, 1000, 2000, 1_000_000]);
   });
 
@@ -194,6 +198,7 @@ describe("the capacity planner", () => {
         sliderLabels[name]({ ...defaultWorkload, [name]: 0 }),
       );
     }
+    // The first store is the embedded one, which has a single server and so no spare.
     expect(stores.map((_, i) => ask({ ...defaultWorkload, store: i }, none).spare)).toEqual([0, 1, 1]);
   });
 });
