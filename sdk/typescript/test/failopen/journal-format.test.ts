@@ -149,15 +149,13 @@ test.each([
 
 test("a crash at any call and any byte loses nothing that was acknowledged", async () => {
   const disk = new MemoryDisk();
-  const images: { file: Buffer | undefined; acknowledged: Map<number, string>; attempted: Map<number, string> }[] = [];
+  const images: { file: Buffer | undefined; acknowledged: Map<number, string> }[] = [];
   const acknowledged = new Map<number, string>();
-  const attempted = new Map<number, string>();
   let previous: Buffer | undefined;
   const saveImage = (file: Buffer | undefined): void => {
     images.push({
       file: file === undefined ? undefined : Buffer.from(file),
       acknowledged: new Map(acknowledged),
-      attempted: new Map(attempted),
     });
   };
   // Before every disk call, save the files that a crash could leave, with the entries that were acknowledged by then.
@@ -174,13 +172,11 @@ test("a crash at any call and any byte loses nothing that was acknowledged", asy
   const journal = await open(disk);
   for (let id = 1; id < 50; id++) {
     const value = valueFor(id);
-    attempted.set(id, value);
     await journal.put(id, text(value));
     acknowledged.set(id, value);
     if (id <= 3) continue; // the first entries stay, so that compaction has to copy them
     acknowledged.delete(id - 1);
     if (id > 4) await journal.remove([id - 1]);
-    attempted.delete(id - 1);
   }
   await journal.close();
   // The 49 entries of 4000 bytes exceed twice the journal's 64 KiB, which forces a compaction.

@@ -71,7 +71,7 @@ describe("a lease", () => {
     for (const left of [60n, 52n, 32n]) {
       const result = (await rpc.extend({ items })).results[0]?.result;
       expect(result?.case === "extend" ? result.value.leaseRemaining?.seconds : result).toBe(left);
-      clock.advance(left === 60n ? 20_000 : 20_000);
+      clock.advance(20_000);
     }
   });
 
