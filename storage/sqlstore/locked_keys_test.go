@@ -59,8 +59,8 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			s := openStore(t, string(d)+strings.TrimPrefix(url, "postgres"), l.clock, matrixGrace, shortLockTimeout)
 			grants, err := recordsOf(s.InsertOrGet(ctx, twelveClaims(3)))
 			mustSucceed(t, err)
-			holder := newSQLSession(t, l.url)
-			holder.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			locker := newSQLSession(t, l.url)
+			locker.run("BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 
 			var retries []claim.Swap
 			var completions []claim.Transition
@@ -89,7 +89,7 @@ func TestALockedRowFailsOnlyItsOwnItem(t *testing.T) {
 			}
 			l.proxy.Refusing(false)
 
-			holder.run("ROLLBACK")
+			locker.run("ROLLBACK")
 			mustApply(ctx, t, s, completions, storage.Store.Transition)
 		})
 	}
@@ -134,8 +134,8 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 				}
 				return s.Transition(ctx, completions)
 			}
-			holder := newSQLSession(t, url)
-			holder.run(lock...)
+			locker := newSQLSession(t, url)
+			locker.run(lock...)
 			found, err := call(lockwait.Brief(t.Context()))
 			mustSucceed(t, err)
 			for i := range found {
@@ -147,8 +147,8 @@ func TestCallWithABriefLockWaitFailsOnlyTheLockedTenant(t *testing.T) {
 			// The retry must still wait for the lock.
 			var retry sync.WaitGroup
 			retry.Go(func() { _, err = recordsOf(call(t.Context())) })
-			newSQLSession(t, url).awaitBlockedBy(holder)
-			holder.run("ROLLBACK")
+			newSQLSession(t, url).awaitBlockedBy(locker)
+			locker.run("ROLLBACK")
 			retry.Wait()
 			mustSucceed(t, err)
 		})
@@ -164,8 +164,8 @@ func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 	s := openStore(t, url, l.clock, matrixGrace, shortLockTimeout)
 	s.SetOptimistic(false)
 	mustApply(t.Context(), t, s, reqs[:1], storage.Store.InsertOrGet)
-	holder := newSQLSession(t, l.url)
-	holder.run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
+	locker := newSQLSession(t, l.url)
+	locker.run("CREATE TEMP TABLE saved AS TABLE claims", "DELETE FROM claims", "BEGIN", "INSERT INTO claims TABLE saved")
 	tries := func() int {
 		inserts := func(trip mitm.Trip) bool {
 			return slices.Contains(trip.SQL, sqlstore.StatementSQL("insert", sqlstore.Postgres))
@@ -178,7 +178,7 @@ func TestAKnownUncommittedInsertDoesNotAbortLaterBatches(t *testing.T) {
 	if first, second := tries(), tries(); second != 2 {
 		t.Errorf("%d and then %d tries; want one for the locked key and one for the rest", first, second)
 	}
-	holder.run("ROLLBACK")
+	locker.run("ROLLBACK")
 	mustApply(t.Context(), t, s, reqs, storage.Store.InsertOrGet)
 }
 
@@ -192,8 +192,8 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 			s := openStore(t, url, clock, matrixGrace, shortLockTimeout)
 			mustApply(t.Context(), t, s, twelveClaims(3), storage.Store.InsertOrGet)
 			clock.Advance(time.Hour)
-			holder := newSQLSession(t, direct)
-			holder.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
+			locker := newSQLSession(t, direct)
+			locker.run("UPDATE claims SET expiry_shard = 0", "BEGIN", "SELECT FROM claims WHERE event_id = 'e0' FOR UPDATE")
 			// The first sweep deletes 11 of the 12 expired rows, and the second finds only the locked one.
 			for _, want := range []int{11, 0} {
 				if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != want {
@@ -206,7 +206,7 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 			if proxy.Count(func(trip mitm.Trip) bool { return runsOnCockroach("sweep_delete")(trip) && atHighPriority(trip) }) > 0 {
 				t.Error("a delete ran at high priority, which would abort the holder of a lock")
 			}
-			holder.run("ROLLBACK")
+			locker.run("ROLLBACK")
 			if swept, err := s.Sweep(t.Context(), storage.Sweep{Limit: 100}); err != nil || swept.Deleted != 1 {
 				t.Errorf("deleted %d rows after the lock ended (%v)", swept.Deleted, err)
 			}
@@ -214,8 +214,9 @@ func TestSweepSkipsALockedRow(t *testing.T) {
 	}
 }
 
-// After a lock timeout, the store searches for the locked keys at high priority. The search itself
-// times out (55P03) if the lock's holder also has high priority. On PostgreSQL that would mean a table lock.
+// After a lock timeout, the store runs a second query, at high priority, to find which keys are locked.
+// Each row makes that search fail in another way: a lock timeout (55P03), a serialization failure
+// (40001) at the end of the reply, an unexpected SQL error (42809), and a broken connection.
 func TestAFailedLockSearchOnCockroachFailsOnlyTheLockedKey(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []mitm.Fault{
@@ -277,9 +278,10 @@ func directAndPooled(t *testing.T, pooled bool) (direct, second string) {
 	return server.URL(), newPooler(t, server).URL(server.URL())
 }
 
-// The holder could neither renew nor complete while its row was locked. The server that gets the next
-// delivery has not seen the lock.
-func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
+// In the remaining tests, the "holder" is the worker with the lease, and the "locker" is another SQL
+// session. The holder can neither renew nor complete while the locker blocks its row, so its lease
+// expires. A second server, which has not seen the lock, must still not grant the event again at once.
+func TestTakeoverAfterALockWaitsForTheLeaseHolder(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		lock   string
@@ -294,8 +296,8 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 			ctx, clock := t.Context(), storagetest.NewClock(storagetest.Start)
 			s := openStore(t, holderURL, clock, matrixGrace, func(c *sqlstore.Config) { shortLockTimeout(c); c.Conns = 1 })
 			other := openStore(t, url, clock, matrixGrace, nil)
-			// Each event is named for what its holder does during the lock. The silent one sends nothing, the
-			// dead one tries to complete only once, and the earlier one serves to make the store notice the lock.
+			// Each event is named for what its holder does during the lock. The silent holder sends nothing, and
+			// the dead one tries to complete only once. The event "earlier" is only for set-up calls.
 			const completing, extending, releasing, silent, dead, earlier = 0, 1, 2, 3, 4, 5
 			grants, err := recordsOf(other.InsertOrGet(ctx, twelveClaims(1)[:6]))
 			mustSucceed(t, err)
@@ -325,10 +327,12 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 					t.Fatalf("a call during the lock = %+v, want ErrBusy", found[0])
 				}
 			}
-			// This prepares the extension's statement before the lock. The completion's is first prepared during it.
+			// A table lock also blocks the preparation of a statement. The extension's statement is prepared
+			// here, before the lock, and the completion's during it, so the test covers both cases.
 			mustApply(ctx, t, s, []claim.Transition{transition(claim.Extend, earlier)}, storage.Store.Transition)
 			locker := newSQLSession(t, url)
 			locker.run("BEGIN", tc.lock)
+			// These set-up calls make the store meet the lock, and then act on a lock that it already knows.
 			blocked(0, transition(claim.Extend, earlier))
 			blocked(0, transition(claim.Extend, earlier))
 			blocked(time.Second, transition(claim.Complete, dead), transition(claim.Complete, completing))
@@ -365,6 +369,7 @@ func TestTakeoverAfterALockWaitsForTheHolder(t *testing.T) {
 func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 	t.Parallel()
 	// The map gives the locked tables and the expected number of warnings. Retries are logged at DEBUG.
+	// They are checked only without a warning, because the write of the note may itself be retried.
 	for tables, want := range map[string]int{"claims": 0, "claims, registry_notes": 1} {
 		t.Run(tables, func(t *testing.T) {
 			t.Parallel()
@@ -387,16 +392,17 @@ func TestATableLockIsNotRetriedAndAnUnwrittenNoteIsLogged(t *testing.T) {
 			}
 			warnings, retries := strings.Count(log.String(), "level=WARN"), strings.Count(log.String(), "level=DEBUG")
 			if warnings != want || want == 0 && retries > 0 {
-				t.Errorf("%d warnings and %d retries, want %d warnings and no retry of the completion:\n%s", warnings, retries, want, &log)
+				t.Errorf("%d warnings and %d retries, want %d warnings, and no retry unless the notes are locked too:\n%s", warnings, retries, want, &log)
 			}
 		})
 	}
 }
 
-// New connections, as after a failover, have yet to prepare their statements, which needs the table.
-// Claims must not occupy the only connection while they wait for that. The holder's blocked completion
-// needs it to write the note that delays takeovers, and the final ErrBusy shows that it did.
-func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
+// A new connection, as after a failover, must prepare its statements, and a table lock blocks that.
+// Blocked claims must not occupy the store's only connection meanwhile, because the holder's blocked
+// completion needs a connection to write the note that delays takeovers. The final takeover gets
+// ErrBusy only if that note was written.
+func TestClaimsThatMeetATableLockLeaveAConnectionForTheLeaseHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
 	other := openStore(t, url, clock, matrixGrace, nil)
@@ -424,7 +430,7 @@ func TestClaimsThatMeetATableLockLeaveAConnectionForTheHolder(t *testing.T) {
 
 // Under Policy.Hold an expired lease is in doubt, and only a recovery claim can take it over. That
 // claim also waits for a minute after the holder was blocked: it fails at 30 s and succeeds at 61 s.
-func TestRecoveryAfterALockWaitsForTheHolder(t *testing.T) {
+func TestRecoveryAfterALockWaitsForTheLeaseHolder(t *testing.T) {
 	t.Parallel()
 	url, ctx, clock := cleanSchema(t), t.Context(), storagetest.NewClock(storagetest.Start)
 	s := openStore(t, url, clock, matrixGrace, shortLockTimeout)

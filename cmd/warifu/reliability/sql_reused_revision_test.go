@@ -27,8 +27,9 @@ func (r *replicatedInstallation) failOverDuringPause(duringLag, onNewPrimary fun
 		newest = admin.changeRegistry()
 	}
 	awaitGrants([]*tenantClient{paused.clientWithKey(newKeyRef(newest))})
-	// A server saves its usage counters every five seconds. If it did so as it woke, it would raise the
-	// revision and reload. It loads once a second.
+	// A server saves its usage counters every five seconds, which raises the revision. Such a save right
+	// after the pause would make it reload, and hide the bug. So wait until it has nothing left to save:
+	// seven of its cache loads, one a second, outlast that interval.
 	const settlingLoads = 7
 	loads := sumMetric(directoryLoadsMetric, paused)
 	var cached int64

@@ -36,6 +36,7 @@ func TestRecoveryParksOnlyFailedLookups(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
 		r.useRecoveryLookup()
+		// One worker dies while it holds all four events, so they are in doubt.
 		r.simulateCrashes(1, "charged", "uncharged", "panics", "hangs")
 		r.send("charged", "uncharged", "panics", "hangs")
 		r.start()
@@ -49,20 +50,25 @@ func TestRecoveryParksOnlyFailedLookups(t *testing.T) {
 	})
 }
 
-// Both events have crashed three workers. The lookup completes one, and the other is parked.
-func TestRecoveryDetectsCrashLoops(t *testing.T) {
+// Each event has crashed three workers. The lookup finds the effect of "charged", so that one is a
+// duplicate. It finds none for "kills", whose handler would normally run again. After three crashes,
+// the loop parks the message instead, so that it cannot kill a fourth worker at once.
+func TestRecoveryParksAnEventThatKeepsCrashingItsWorker(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
 		r.useRecoveryLookup()
 		for _, id := range []string{"charged", "kills"} {
+			// The first two crashes, after each of which an operator allowed a retry.
 			for range 2 {
 				r.claimElsewhere(id)
 				r.server.ResolveRetry("orders", id)
 			}
-			// The crash marker is a second event, whose expired lease shows that this one caused the crash.
+			// The third crash. A worker that runs an interrupted event alone also claims a marker event for it.
+			// If both leases expire, no other event can have caused the crash.
 			marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id)))
 			r.simulateCrashes(1, id, marker)
 			r.send(id)
+			// The loop claims the marker to read it. It must release it, or a later worker would see another crash.
 			defer func() {
 				if got := r.server.Lookup("orders", marker).State; got != warifu.StateReleased {
 					r.Errorf("the crash marker of %s is %s, want it released", id, got)

@@ -104,7 +104,7 @@ func (m *model) pick(t *rapid.T) *modelRun {
 		}
 	}
 	if len(open) == 0 {
-		t.Skip("no run is open") // rapid then draws another action
+		t.Skip("no run is open") // rapid
 	}
 	return rapid.SampledFrom(open).Draw(t, "run")
 }
