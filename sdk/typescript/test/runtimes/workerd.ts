@@ -34,7 +34,7 @@ export interface Settings {
   readonly apiKey: string;
   readonly consumer: string;
   readonly compatibilityDate?: string;
-  /** The site queues calls to Warifu beyond this number. Default: no limit. */
+  /** The backend queues calls to Warifu beyond this number. Default: no limit. */
   readonly callsInFlightMax?: number;
   readonly leaseMs?: number;
   readonly waitMs?: number;

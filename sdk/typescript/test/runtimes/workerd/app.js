@@ -8,11 +8,11 @@ import { jwtPrincipal } from "@warifu/client/jwt";
 import { createReceiver, headerKey } from "@warifu/client/webhook";
 import { Hono } from "hono";
 
-const { url, apiKey, site, consumer, leaseMs, waitMs } = env.SETTINGS;
+const { url, apiKey, backend, consumer, leaseMs, waitMs } = env.SETTINGS;
 const client = createClient({ url, apiKey });
 const options = { backend: client, consumer, principal: () => "ann", leaseMs, waitMs };
 const keyOf = (request) => request.headers.get("idempotency-key");
-const effect = async (key) => (await fetch(`${site}/effect/${key}`)).text();
+const effect = async (key) => (await fetch(`${backend}/effect/${key}`)).text();
 const handler = async (request) => new Response(await effect(keyOf(request)));
 const stream = (request) => {
   const pull = async (out) => {
@@ -21,7 +21,7 @@ const stream = (request) => {
   };
   return new Response(new ReadableStream({ pull }), { headers: { "content-type": "text/event-stream" } });
 };
-const principal = jwtPrincipal({ jwksUrl: `${site}/jwks`, anyIssuer: true, anyAudience: true });
+const principal = jwtPrincipal({ jwksUrl: `${backend}/jwks`, anyIssuer: true, anyAudience: true });
 const receiver = createReceiver({
   backend: client, consumer, sender: () => "shop", id: headerKey("Idempotency-Key"), handle: ({ id }) => effect(id),
 });
@@ -48,7 +48,7 @@ const routes = {
 export default {
   fetch(request, _, context) {
     // Cloudflare ends a request 30 s after its response, or at its CPU limit. This does it when the test responds.
-    if (request.headers.has("x-end")) context.waitUntil(fetch(`${site}/end`).then(() => context.abort()));
+    if (request.headers.has("x-end")) context.waitUntil(fetch(`${backend}/end`).then(() => context.abort()));
     return routes[new URL(request.url).pathname.slice(1)](request);
   },
 };
