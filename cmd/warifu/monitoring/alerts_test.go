@@ -154,9 +154,12 @@ func claimsFailOpen(t *testing.T, alerts []string) {
 	t.Helper()
 	s := newPostgresInstallation(t)
 	v := s.serve(append([]string{"--journal", t.TempDir()}, shortTimeouts...)...)
-	s.cliWithReason("consumers", "put", "orders", "--tenant", "shop", "--on-unavailable", "FAIL_OPEN")
 	m := startMonitor(t, []*server{v.withLoad("orders")})
-	m.checkFireAndClear(alerts, func() { noError(t, s.database.Stop()) }, func() { noError(t, s.database.Start()) })
+	m.checkFireAndClear(alerts, func() {
+		// Not earlier: while all scenarios start, a store call may time out, and its claim would fail open.
+		s.cliWithReason("consumers", "put", "orders", "--tenant", "shop", "--on-unavailable", "FAIL_OPEN")
+		noError(t, s.database.Stop())
+	}, func() { noError(t, s.database.Start()) })
 }
 
 // backUp dumps the database, changes its claims and its registry, and returns a function that
