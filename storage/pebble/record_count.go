@@ -3,9 +3,12 @@ package pebble
 import (
 	"encoding/binary"
 	"errors"
+	"hash/maphash"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"github.com/warifu/warifu/storage/transfer"
 )
 
 // A flush saves the number of records, so that a start need not count them. The number feeds
@@ -26,6 +29,9 @@ func writeRecordCount(w *sstable.Writer, m *memtable) error {
 // readRecordCount returns the number of records in the engine, whose last commit is seq. The number
 // is unknown if the last flush did not save it, as a flush by an older release does not.
 func (s *Store) readRecordCount(seq uint64) (int64, error) {
+	if seq == 0 { // no commit has been flushed
+		return 0, nil
+	}
 	value, closer, err := s.db.Get(recordCountKey)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return countUnknown, nil
@@ -40,18 +46,26 @@ func (s *Store) readRecordCount(seq uint64) (int64, error) {
 	return n, closer.Close()
 }
 
-// countAfter returns the number of records after m's writes, given the number before them. A purge
-// deletes ranges of keys, which leaves the number unknown.
+// countAfter returns the number of records after m's writes, given the number before them. The
+// number is unknown after a purge, which deletes ranges of keys. It is also unknown after a store
+// copy, whose inserts look like updates.
 func (m *memtable) countAfter(before int64) int64 {
 	for _, r := range m.ranges {
 		if r.key[0] == recordPrefix {
 			return countUnknown
 		}
 	}
-	if before == countUnknown {
+	if before == countUnknown || m.hasCopyMark() {
 		return countUnknown
 	}
 	return max(before+m.growth, 0)
+}
+
+// hasCopyMark reports whether a store copy wrote to m. Each of its imports also saves its mark.
+func (m *memtable) hasCopyMark() bool {
+	key := namedKey(tagNote, transfer.MarkNote)
+	o, found := m.get(maphash.Bytes(m.seed, key), key)
+	return found && o.kind != opDelete
 }
 
 // estimateRecords estimates the record count from SSTable statistics, which also count old versions

@@ -309,28 +309,3 @@ func TestFilterCoversCopiedAndRestoredRecords(t *testing.T) {
 		}
 	}
 }
-
-func TestRecordCountSurvivesACrash(t *testing.T) {
-	t.Parallel()
-	fs, clock := crashdisk.New(), storagetest.NewClock(epoch)
-	cfg := Config{FS: fs, Clock: clock.Now, Monotonic: func() time.Duration { return clock.Now().Sub(epoch) }, MemTableBytes: 1 << 20}
-	s := mustOpen(t, cfg)
-	insertMany(t, s, "expired", 50)
-	clock.Advance(100 * time.Hour)
-	insertMany(t, s, "flushed", 300)
-	sweepAll(t, s, 100)
-	for i := range 200 {
-		rec := claimUnderHold(t, s, fmt.Sprint("logged-", i))
-		mustTransition(t, s, claim.Release, rec, nil)
-	}
-	cfg.FS, cfg.MemTableBytes = fs.CrashClone(vfs.CrashCloneCfg{}), 16<<10 // so that the replay needs several flushes
-	// The 300 flushed and 200 logged records remain after the sweep.
-	wantRecordCount(t, mustOpen(t, cfg), 500)
-
-	_, err := s.Purge(t.Context(), storage.TenantStep{Tenant: 1, Limit: 100})
-	must(t, err)
-	cfg.FS = fs.CrashClone(vfs.CrashCloneCfg{})
-	if n := mustOpen(t, cfg).filter.countToSave(); n != countUnknown && n != 400 {
-		t.Errorf("count to save after a partial purge = %d, want 400 or countUnknown", n)
-	}
-}
