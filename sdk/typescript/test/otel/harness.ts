@@ -3,12 +3,12 @@
 import { type Attributes, SpanStatusCode, context, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import {
-  BasicTracerProvider,
+  TracerProvider,
   InMemorySpanExporter,
   type ReadableSpan,
   type Sampler,
   SimpleSpanProcessor,
-} from "@opentelemetry/sdk-trace-base";
+} from "@opentelemetry/sdk-trace";
 import { type Client, type ClientOptions, createClient, type WarifuEvent } from "../../src/index.js";
 import { tracing } from "../../src/otel.js";
 import { createMemoryServer, type MemoryServer } from "../../src/testing.js";
@@ -23,7 +23,7 @@ export interface SentRequest {
 
 export class Harness {
   readonly exporter = new InMemorySpanExporter();
-  readonly provider: BasicTracerProvider;
+  readonly provider: TracerProvider;
   readonly tracer;
   readonly server: MemoryServer = createMemoryServer();
   readonly client: Client;
@@ -37,7 +37,7 @@ export class Harness {
   constructor(options: ClientOptions = {}, { sampler, off }: { readonly sampler?: Sampler; readonly off?: true } = {}) {
     this.server.clock.run();
     const spanProcessors = [new SimpleSpanProcessor(this.exporter)];
-    this.provider = new BasicTracerProvider({ spanProcessors, ...(sampler !== undefined && { sampler }) });
+    this.provider = new TracerProvider({ spanProcessors, ...(sampler !== undefined && { sampler }) });
     this.tracer = this.provider.getTracer("test");
     const { transport, apiKey } = this.server;
     this.client = createClient({

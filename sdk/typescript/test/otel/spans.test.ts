@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { SpanKind, type TracerProvider, context, diag, propagation, trace } from "@opentelemetry/api";
-import { AlwaysOffSampler, AlwaysOnSampler, type Sampler } from "@opentelemetry/sdk-trace-base";
+import { AlwaysOffSampler, AlwaysOnSampler, type Sampler } from "@opentelemetry/sdk-trace";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { type Grant, type Handler, reject, retryable, WarifuError } from "../../src/index.js";
