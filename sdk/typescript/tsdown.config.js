@@ -14,6 +14,19 @@ const dropEmptyImports = {
   },
 };
 
+/**
+ * Declarations keep an empty import of each package that only internal types use. An application may lack its types,
+ * such as Node's in a browser project.
+ */
+const dropEmptyTypeImports = {
+  name: "drop-empty-type-imports",
+  generateBundle(_, files) {
+    for (const file of Object.values(files)) {
+      if (file.type === "chunk" && /\.d\.[cm]ts$/.test(file.fileName)) file.code = file.code.replace(/^import "[^.].*";\n/gm, "");
+    }
+  },
+};
+
 export default defineConfig({
   /** The source file of each subpath in package.json's `exports`. */
   entry: {
@@ -53,11 +66,18 @@ export default defineConfig({
   fixedExtension: true,
   // Dependencies are never bundled.
   deps: { neverBundle: [/^node:/], onlyBundle: [] },
-  plugins: [dropEmptyImports],
+  plugins: [dropEmptyImports, dropEmptyTypeImports],
   failOnWarn: true,
   checks: { pluginTimings: false },
-  // Give the bundler's runtime helpers a separate chunk. They could otherwise land in a Node-only chunk, which the
-  // client would then load in a browser.
-  outputOptions: { codeSplitting: { groups: [{ name: "runtime", test: /rolldown\/runtime/ }] } },
+  outputOptions: {
+    codeSplitting: {
+      groups: [
+        // The bundler's runtime helpers could otherwise land in a Node-only chunk, which the client would load in a browser.
+        { name: "runtime", test: /rolldown\/runtime/ },
+        // The descriptors load protobuf-es, so they must not share a chunk with the client's code. See `dropEmptyImports`.
+        { name: "descriptors_pb", test: /_pb\.ts$/ },
+      ],
+    },
+  },
   logLevel: "warn",
 });
