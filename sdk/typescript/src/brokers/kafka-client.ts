@@ -1,20 +1,21 @@
 /** Typed access to the protocol requests and errors of `@platformatic/kafka`. */
 
 import type * as Kafka from "@platformatic/kafka";
+import type * as Codecs from "@platformatic/kafka/apis";
 import { ConfigError } from "../consumer/broker.js";
 
-/** The `@platformatic/kafka` module, which is loaded on first use. */
-export type Library = typeof Kafka;
+/** The `@platformatic/kafka` module with its request codecs, which is loaded on first use. */
+export type Library = Omit<typeof Kafka, keyof typeof Codecs> & typeof Codecs;
 
 interface Requests {
-  FindCoordinator: typeof Kafka.findCoordinatorV6.api.async;
-  Heartbeat: typeof Kafka.heartbeatV4.api.async;
-  JoinGroup: typeof Kafka.joinGroupV9.api.async;
-  LeaveGroup: typeof Kafka.leaveGroupV5.api.async;
-  Metadata: typeof Kafka.metadataV12.api.async;
-  OffsetCommit: typeof Kafka.offsetCommitV9.api.async;
-  OffsetFetch: typeof Kafka.offsetFetchV9.api.async;
-  SyncGroup: typeof Kafka.syncGroupV5.api.async;
+  FindCoordinator: typeof Codecs.findCoordinatorV6.api.async;
+  Heartbeat: typeof Codecs.heartbeatV4.api.async;
+  JoinGroup: typeof Codecs.joinGroupV9.api.async;
+  LeaveGroup: typeof Codecs.leaveGroupV5.api.async;
+  Metadata: typeof Codecs.metadataV12.api.async;
+  OffsetCommit: typeof Codecs.offsetCommitV9.api.async;
+  OffsetFetch: typeof Codecs.offsetFetchV9.api.async;
+  SyncGroup: typeof Codecs.syncGroupV5.api.async;
 }
 type Arguments<Name extends keyof Requests> = Parameters<Requests[Name]> extends [unknown, ...infer Rest] ? Rest : never;
 type Response<Name extends keyof Requests> = Awaited<ReturnType<Requests[Name]>>;
@@ -28,10 +29,22 @@ const needed = [
 
 /** Loads the library. It is an ES module, which a CommonJS program can only import dynamically. */
 export async function loadLibrary(): Promise<Library> {
-  const library = await import("@platformatic/kafka");
+  const library: Library = { ...(await import("@platformatic/kafka")), ...(await loadCodecs()) };
   const missing = needed.find((name) => !(name in library)) ?? ("connections" in library.Base.prototype ? undefined : "connections");
   if (missing === undefined) return library;
-  throw new ConfigError(`this version of @platformatic/kafka has no "${missing}"; install a version from 1.34 to 2.15`);
+  throw new ConfigError(`this version of @platformatic/kafka has no "${missing}"; install a version from 1.34 to 2.20`);
+}
+
+/**
+ * Older versions export the request codecs only from the main module. In a version that has this subpath, the main
+ * module's codecs print a deprecation warning, and cannot be loaded from a bundle.
+ */
+async function loadCodecs(): Promise<typeof Codecs | undefined> {
+  try {
+    return await import("@platformatic/kafka/apis");
+  } catch {
+    return undefined;
+  }
 }
 
 /** One life of a topic. Its ID changes when it is deleted and created again. */

@@ -4,7 +4,7 @@
  * also repeats a rejected commit after rejoining, when the partition may have a new owner.
  */
 
-import type { Base, BaseOptions, Broker, GroupOptions, joinGroupV9 } from "@platformatic/kafka";
+import type { Base, BaseOptions, Broker, GroupOptions } from "@platformatic/kafka";
 import { sleep } from "../runtime/clock.js";
 import { ConfigError } from "../consumer/broker.js";
 import { within } from "../consumer/wait.js";
@@ -25,6 +25,14 @@ export interface Commit {
   /** The latest leader epoch of the records before the offset, or -1. */
   readonly epoch: number;
   readonly metadata: string | null;
+}
+
+/** The response to a join. Version 1 of the library may give null for an empty field. */
+interface Joined {
+  readonly memberId: string | null;
+  readonly generationId: number;
+  readonly protocolName: string | null;
+  readonly members: readonly { readonly memberId: string; readonly metadata: Buffer | null }[];
 }
 
 /**
@@ -69,7 +77,9 @@ export class GroupMember {
     const { sessionTimeout, rebalanceTimeout } = membership;
     const offered = protocols.map((name) => ({ name, metadata: encodeSubscription(library, topic) }));
     return this.#request(async (to) => {
-      const joined = await this.#requester.send(to, "JoinGroup", group, sessionTimeout, rebalanceTimeout, this.#id, null, "consumer", offered, "");
+      const joined: Joined = await this.#requester.send(
+        to, "JoinGroup", group, sessionTimeout, rebalanceTimeout, this.#id, null, "consumer", offered, "",
+      );
       this.#id = joined.memberId ?? "";
       this.#generation = joined.generationId;
       const plan = await this.#plan(joined);
@@ -119,7 +129,7 @@ export class GroupMember {
   }
 
   /** Assigns partitions to members. Kafka sends the member list only to the leader; elsewhere the result is empty. */
-  async #plan(joined: joinGroupV9.JoinGroupResponse): Promise<{ memberId: string; assignment: Buffer }[]> {
+  async #plan(joined: Joined): Promise<{ memberId: string; assignment: Buffer }[]> {
     const { library } = this.options;
     const members = joined.members.flatMap((m) => (m.metadata ? [decodeSubscription(library, m.memberId, m.metadata)] : []));
     this.#counts = await this.#countPartitions([...new Set(members.flatMap(({ topics }) => topics))]);

@@ -5,6 +5,7 @@ import { PassThrough } from "node:stream";
 import type { ChannelModel } from "amqplib";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { kafka } from "../../src/brokers/kafka.js";
+import { loadLibrary } from "../../src/brokers/kafka-client.js";
 import { rabbitmq } from "../../src/brokers/rabbitmq.js";
 import { ConfigError } from "../../src/consumer/broker.js";
 
@@ -45,8 +46,24 @@ describe("@platformatic/kafka", () => {
     "fetchV12", "fetchV13", "connections",
   ];
 
+  /** Imitates a version that exports everything from its main module. */
+  function removeSubpath(): void {
+    vi.doMock("@platformatic/kafka/apis", () => Promise.reject(new Error("not exported")));
+    onTestFinished(() => vi.doUnmock("@platformatic/kafka/apis"));
+  }
+
+  test("provides the codecs of its subpath, not the deprecated ones", async () => {
+    expect((await loadLibrary()).fetchV13).toBe((await import("@platformatic/kafka/apis")).fetchV13);
+  });
+
+  test("provides the codecs of its main module if it has no subpath", async () => {
+    removeSubpath();
+    expect((await loadLibrary()).fetchV13).toBe((await vi.importActual("@platformatic/kafka"))["fetchV13"]);
+  });
+
   test.each(missing)("is refused without %s", async (name) => {
     const library = { ...(await vi.importActual("@platformatic/kafka")), ...(name === "connections" && { Base: Object }) };
+    removeSubpath();
     Reflect.deleteProperty(library, name);
     vi.doMock("@platformatic/kafka", () => library);
     onTestFinished(() => vi.doUnmock("@platformatic/kafka"));
