@@ -63,7 +63,6 @@ const versionProjects = [
   { name: "versions-quick", folder: "oldest", include: ["test/versions/too-old.ts", "test/http/{jwt,node,web}.test.ts"] },
   { name: "versions-oldest", folder: "oldest", include: peerTests },
   { name: "versions-oldest-prisma", folder: "oldest-prisma", include: [ormTests] },
-  { name: "versions-newest", folder: "newest", include: peerTests },
 ].map(({ name, folder, include }) => ({
   plugins: [resolveFrom(folder)],
   test: {

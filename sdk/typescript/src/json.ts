@@ -145,7 +145,7 @@ function decodeResult<T, E extends Error>(result: Done, options: JSONOptions<T, 
   const s = result.stored;
   if (s.outcome === "REJECTED") return { is: "REJECTED", rejection: rejectionOf(s, options.rejections ?? []), result };
   try {
-    const value: unknown = parseBody(s);
+    const value = parseBody(s);
     if (options.codec !== undefined) return { is: "VALUE", value: options.codec.decode(value), result };
     // Without `decode`, the caller vouches for the type.
     return { is: "VALUE", value: options.decode === undefined ? (value as T) : options.decode(value), result };

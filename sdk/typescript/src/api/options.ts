@@ -34,7 +34,7 @@ export interface ClientOptions {
   readonly transport?: Transport;
   /**
    * The function that sends requests. Pass `globalThis.fetch` if a proxy or a test stub is set up on it. Default:
-   * Node's HTTP client, which is faster, on Node 20.16 and newer, and the global fetch elsewhere.
+   * on Node its HTTP client, which is faster, and the global fetch elsewhere.
    *
    * Without this option and `transport`, a busy client on Node, Bun or Deno sends its batches on WebSocket streams, which
    * are faster still. On Node and Deno that needs the `ws` package, which bundlers leave out: install it beside a bundle.

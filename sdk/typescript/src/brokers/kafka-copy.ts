@@ -2,7 +2,7 @@
 
 import type { Producer } from "@platformatic/kafka";
 import { type Destination, isCopyHeader, type Names, TooLargeError } from "../consumer/broker.js";
-import { explain, findCode, type Library } from "./kafka-client.js";
+import { explain, findCode } from "./kafka-client.js";
 import type { KafkaRecord } from "./kafka-partition.js";
 import { codecs } from "./kafka-records.js";
 
@@ -30,14 +30,13 @@ export interface Copy {
   readonly added: Readonly<Record<string, string>>;
 }
 
-export async function sendCopy(library: Library, producer: CopyProducer, names: Names, copy: Copy): Promise<void> {
+export async function sendCopy(producer: CopyProducer, names: Names, copy: Copy): Promise<void> {
   const { record, codec, to } = copy;
   const headers = headersOf(copy, record.topic === names.source);
   const message = { topic: names[to], key: record.key, value: record.value, headers };
   let cause: unknown;
   // If the copy is too large, retry with compression. The original may have fitted only because it was compressed.
   for (const compression of new Set(["none", "gzip", codecs[codec] ?? "none"] as const)) {
-    if (!library.compressionsAlgorithms[compression].available) continue; // zstd before Node 22
     try {
       await producer.send({ messages: [message], compression });
       return;

@@ -1,10 +1,6 @@
-/**
- * Decodes Kafka's record batches. The library's decoder cannot read the Java producer's snappy framing in version 1, or
- * zstd before Node 22.
- */
+/** Decodes Kafka's record batches. The library's decoder cannot read the Java producer's snappy framing in version 1. */
 
-import type { Reader, RecordsBatch } from "@platformatic/kafka";
-import { decompress as decompressZstd } from "fzstd";
+import type { RecordsBatch } from "@platformatic/kafka";
 import type { Library } from "./kafka-client.js";
 
 export type Batch = Omit<RecordsBatch, "length" | "magic" | "crc" | "producerEpoch" | "firstSequence">;
@@ -36,7 +32,7 @@ export function decodeBatches(library: Library, data: Buffer): Batch[] {
 function decodeBatch(library: Library, data: Buffer): Batch {
   if (data[at.magic] !== 2) throw new Error("a record batch is corrupt, or has a format from before Kafka 0.11");
   const attributes = data.readInt16BE(at.attributes);
-  const reader: Reader = library.Reader.from(decompress(library, attributes & codecBits, data.subarray(headerBytes)));
+  const reader = library.Reader.from(decompress(library, attributes & codecBits, data.subarray(headerBytes)));
   return {
     attributes,
     firstOffset: data.readBigInt64BE(0),
@@ -52,7 +48,6 @@ function decodeBatch(library: Library, data: Buffer): Batch {
 function decompress({ compressionsAlgorithms: algorithms }: Library, codec: number, data: Buffer): Buffer {
   const name = codecs[codec];
   if (name === undefined) throw new Error(`a record batch has the unknown compression codec ${codec}`);
-  if (name === "zstd" && !algorithms.zstd.available) return Buffer.from(decompressZstd(data));
   if (name !== "snappy" || !data.subarray(0, xerialMagic.length).equals(xerialMagic)) return algorithms[name].decompressSync(data);
   const blocks: Buffer[] = [];
   for (let rest = data.subarray(xerialHeaderBytes); rest.length > 0; ) {

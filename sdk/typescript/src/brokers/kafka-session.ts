@@ -284,7 +284,7 @@ export class KafkaSession implements Session {
   }
 
   #delivery(partition: Partition, { record: raw, codec, stamp, settle }: Delivered): Delivery {
-    const { library, names } = this.options;
+    const { names } = this.options;
     const headers = Object.fromEntries(raw.headers.map(([name, value]) => [name?.toString() ?? "", value?.toString() ?? ""]));
     const [body, tombstone] = [raw.value ?? new Uint8Array(), raw.value === null];
     return {
@@ -297,7 +297,7 @@ export class KafkaSession implements Session {
         settle();
         this.#changed.notify();
       },
-      forward: (to, added) => sendCopy(library, this.#producer, names, { record: raw, codec, to, added }),
+      forward: (to, added) => sendCopy(this.#producer, names, { record: raw, codec, to, added }),
     };
   }
 }

@@ -31,8 +31,8 @@ export class Selector {
   private constructor(
     private readonly include: readonly Pointer[],
     private readonly exclude: readonly Pointer[],
-    private readonly included: Trie | undefined = buildTrie(include), // undefined includes the whole document
-    private readonly excluded: Trie | undefined = buildTrie(exclude),
+    private readonly included = buildTrie(include), // undefined includes the whole document
+    private readonly excluded = buildTrie(exclude),
   ) {}
 
   /** Parses a selection, and appends any validation messages to `errors`. */

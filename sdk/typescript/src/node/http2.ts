@@ -19,8 +19,8 @@ const connectionAgeDefaultMs = 30_000;
 
 /**
  * Creates a transport for `createClient({ transport, apiKey })` that sends all requests over one HTTP/2 connection.
- * It requires `@connectrpc/connect-node`, which needs Node 22, and a server or proxy that supports HTTP/2. Warifu
- * supports it with and without TLS.
+ * It requires `@connectrpc/connect-node`, and a server or proxy that supports HTTP/2. Warifu supports it with and
+ * without TLS.
  */
 export function http2Transport(options: HTTP2Options): Transport {
   const { maxConnectionAgeMs: ageMs = connectionAgeDefaultMs, ...rest } = options;

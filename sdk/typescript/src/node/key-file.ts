@@ -3,7 +3,7 @@
 import { readFileSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { resolve } from "node:path";
-import { gzipSync } from "node:zlib";
+import { crc32 } from "node:zlib";
 import type { ClientOptions, KeySource, Logger } from "../api/options.js";
 import { messageOf } from "../encoding/text.js";
 import { waitUnlessAborted } from "../runtime/call-scope.js";
@@ -127,6 +127,5 @@ class KeyFile {
 
 /** Whether the key ends in the CRC-32 of the rest, as every key that a server issues does. A half-written one does not. */
 function hasChecksum(key: string): boolean {
-  const zipped = gzipSync(key.slice(0, -9)); // its trailer has the CRC-32, and early Node 20 lacks `zlib.crc32`
-  return key.endsWith(`_${zipped.readUInt32LE(zipped.length - 8).toString(16).padStart(8, "0")}`);
+  return key.endsWith(`_${crc32(key.slice(0, -9)).toString(16).padStart(8, "0")}`);
 }

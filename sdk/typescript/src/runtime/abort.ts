@@ -70,7 +70,7 @@ export function checkOnRead(signal: AbortSignal, check: () => unknown): void {
   });
 }
 
-/** Drops the check. Node 20 frees a signal only in a full collection, and with it everything that the check refers to. */
+/** Drops the check. A signal can stay in memory long after its call, and would keep all that the check refers to. */
 export function stopChecking(signal: CheckedSignal): void {
   signal[checkKey] = undefined;
 }

@@ -10,7 +10,7 @@ export function brand(type: { readonly prototype: object }, name: string): void 
   Object.defineProperty(type.prototype, mark, { value: true });
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
-      return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+      return this === type ? mark in (Object(value) as object) : Function.prototype[Symbol.hasInstance].call(this, value);
     },
   });
 }

@@ -21,7 +21,7 @@ export function serverRuntime(): "node" | "bun" | "deno" | undefined {
   return release?.name === "node" && (navigator === undefined || navigator.userAgent?.startsWith("Node.js") === true) ? "node" : undefined;
 }
 
-/** Returns Node's module loader, or undefined in other runtimes and before Node 20.16. */
+/** Returns Node's module loader, or undefined in other runtimes. */
 export function builtinLoader(): ((name: string) => unknown) | undefined {
   return serverRuntime() === "node" ? (globalThis as Globals).process?.getBuiltinModule : undefined; // see `Globals`
 }

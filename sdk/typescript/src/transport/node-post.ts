@@ -11,7 +11,7 @@ import { offersStream } from "./stream-offer.js";
  */
 const idleMs = 4000;
 
-/** Returns undefined unless the runtime is Node 20.16 or newer. */
+/** Returns undefined unless the runtime is Node. */
 export function nodePost(serverURL: string): Pool | undefined {
   const load = builtinLoader();
   if (load === undefined) return undefined;

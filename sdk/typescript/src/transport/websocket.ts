@@ -1,6 +1,6 @@
 /**
- * Opens WebSockets with the `ws` package, of which Bun has its own version. Node 20 has no standard WebSocket. In later
- * versions and on Deno, a standard one keeps the process alive until the server agrees to close it.
+ * Opens WebSockets with the `ws` package, of which Bun has its own version. On Node and Deno, a standard WebSocket
+ * keeps the process alive until the server agrees to close it.
  */
 
 import type { Agent } from "node:http";

@@ -26,8 +26,8 @@ const faultGapMs = 12_000;
 const settleMs = 5 * retryPeriodMs;
 
 /** Returns a sequence of numbers in [0,1) that the run's seed fixes. */
-function randomSequence(offset: number): () => number {
-  const values = fc.sample(fc.noBias(fc.nat(999_999)), { seed: seed + offset, numRuns: 200_000 });
+async function randomSequence(offset: number): Promise<() => number> {
+  const values = await fc.sample(fc.noBias(fc.nat(999_999)), { seed: seed + offset, numRuns: 200_000 });
   let n = 0;
   return () => (values[n++ % values.length] ?? 0) / 1e6;
 }
@@ -76,7 +76,7 @@ class Worker {
 
 /** Sends random events: 30% have an order key, 2% fail, about 2% are slow, and about 20% are delivered twice. */
 async function produce(untilMs: number): Promise<void> {
-  const random = randomSequence(0);
+  const random = await randomSequence(0);
   const toRedeliver: Payload[] = [];
   for (let n = 0; Date.now() < untilMs; n++) {
     const consumer = random() < 0.5 ? "hold" : "regrant";
@@ -135,7 +135,7 @@ async function serverFault(cluster: Cluster, n: number, kind: "SIGKILL" | "SIGTE
 }
 
 async function injectFaults(cluster: Cluster, database: Database, workers: Worker[], untilMs: number): Promise<void> {
-  const random = randomSequence(1);
+  const random = await randomSequence(1);
   const pick = <T>(from: T[]) => from[Math.floor(random() * from.length)] as T;
   const running: Promise<unknown>[] = [];
   const cutDatabase = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";

@@ -123,7 +123,7 @@ function hang(signal: AbortSignal | undefined, timeoutMs: number | undefined): P
 export function serverError(
   reason: Reason,
   info: Partial<MessageShape<typeof ErrorInfoSchema>> = {},
-  code: Code = Code.Unavailable,
+  code = Code.Unavailable,
 ): ConnectError {
   const { notApplied = false, retryAfter, requestId = "req-1" } = info;
   const value = create(ErrorInfoSchema, { reason, notApplied, requestId, ...(retryAfter !== undefined && { retryAfter }) });
@@ -159,7 +159,7 @@ export async function errorFrom(work: Promise<unknown>): Promise<WarifuError> {
 /** Advances fake time until `work` settles, for at most `limitMs`. */
 export async function runTimersUntil<T>(work: Promise<T>, limitMs = 600_000): Promise<T> {
   const none = Symbol();
-  let result: T | typeof none = none;
+  let result = none as T | typeof none; // an annotation would be narrowed to `none`
   const done = work.then((r) => (result = r));
   done.catch(() => undefined);
   for (let ms = 0; ms <= limitMs && result === none; ms += 50) {

@@ -1,6 +1,6 @@
 /** Compares the SDK's own Protobuf codec with protobuf-es, on random, truncated and corrupt messages. */
 
-import type { DescField, DescMessage, DescMethod } from "@bufbuild/protobuf";
+import type { DescField, DescMessage } from "@bufbuild/protobuf";
 import { create, fromBinary, ScalarType, toBinary } from "@bufbuild/protobuf";
 import { DurationSchema, durationFromMs, durationMs, timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
@@ -26,7 +26,7 @@ interface Codec {
 
 // Each codec is only called with messages of its own schema.
 const codecs: readonly Codec[] = [
-  ...ClaimService.methods.filter((m) => m.name !== "Complete").flatMap((m: DescMethod) => {
+  ...ClaimService.methods.filter((m) => m.name !== "Complete").flatMap((m) => {
     const own = methods[m.localName as keyof typeof methods];
     return [{ schema: m.input, write: own.write }, { schema: m.output, read: own.read }];
   }),
@@ -139,8 +139,8 @@ function joined(parts: readonly (Uint8Array | readonly number[])[]): Uint8Array 
 }
 
 describe("the SDK encodes the same bytes as protobuf-es", () => {
-  test.each(writers)("%s", (_, schema, write) => {
-    fc.assert(
+  test.each(writers)("%s", async (_, schema, write) => {
+    await fc.assert(
       fc.property(messageArbitrary(schema), fc.integer({ min: 0, max: 300 }), (init, sizeHint) => {
         const message = create(schema, init);
         const w = new Writer(sizeHint);
@@ -155,9 +155,9 @@ describe("the SDK encodes the same bytes as protobuf-es", () => {
 describe("the SDK decodes the same values as protobuf-es", () => {
   test.each(readers)(
     "%s: two concatenated messages with unknown fields, with and without expected strings",
-    (_, schema, read) => {
+    async (_, schema, read) => {
       const one = messageArbitrary(schema).map((init) => toBinary(schema, create(schema, init)));
-      fc.assert(
+      await fc.assert(
         fc.property(one, one, unknownField, unknownField, fc.boolean(), (a, b, x, y, sorted) => {
           const bytes = joined([x, a, y, b, x]);
           const want = decodeWithProtobufEs(schema, bytes);
@@ -170,9 +170,9 @@ describe("the SDK decodes the same values as protobuf-es", () => {
     },
   );
 
-  test.each(readers)("%s: a truncated message fails in both, or decodes equally", (_, schema, read) => {
+  test.each(readers)("%s: a truncated message fails in both, or decodes equally", async (_, schema, read) => {
     const whole = messageArbitrary(schema).map((init) => toBinary(schema, create(schema, init)));
-    fc.assert(
+    await fc.assert(
       fc.property(whole, fc.nat(), (bytes, at) => {
         const truncated = bytes.slice(0, at % (bytes.length + 1));
         const got = outcomeOf(() => decodeWithSdk(read, truncated));
@@ -184,9 +184,9 @@ describe("the SDK decodes the same values as protobuf-es", () => {
   });
 
   // The values are not compared: protobuf-es coerces a field of the wrong wire type, and the SDK skips it as unknown.
-  test.each(readers)("%s: a corrupt byte gives a message or a decoding error, and never a crash", (_, schema, read) => {
+  test.each(readers)("%s: a corrupt byte gives a message or a decoding error, and never a crash", async (_, schema, read) => {
     const whole = messageArbitrary(schema).map((init) => toBinary(schema, create(schema, init)));
-    fc.assert(
+    await fc.assert(
       fc.property(whole, fc.nat(), fc.nat({ max: 255 }), (bytes, at, value) => {
         const corrupt = bytes.map((b, i) => (i === at % bytes.length ? value : b));
         expect(outcomeOf(() => decodeWithSdk(read, corrupt))).not.toSatisfy(isCrash);
@@ -253,10 +253,10 @@ test("invalid UTF-8 is rejected, and __proto__ is an ordinary map key", () => {
   expect(Object.entries(map)).toEqual([["__proto__", "x"]]);
 });
 
-test("durations and timestamps convert as in protobuf-es", () => {
+test("durations and timestamps convert as in protobuf-es", async () => {
   const time = fc.oneof(fc.integer({ min: -1e15, max: 1e15 }), fc.constantFrom(0, 999, 1000, 1500, -1, -1500, 86_400_000));
   const nanos = fc.integer({ min: -999_999_999, max: 999_999_999 });
-  fc.assert(
+  await fc.assert(
     fc.property(time, nanos, (ms, n) => {
       expect(durationOf(ms)).toEqual(plainValue(durationFromMs(ms)));
       expect(timestampOf(ms)).toEqual(plainValue(timestampFromMs(ms)));

@@ -327,11 +327,11 @@ it("of 20,000 claims in 2 s, only the due probes are sent, and the rest get a re
   expect(sent).toBeLessThanOrEqual(6);
 });
 
-it("in random histories, a response closes the breaker, and probes are limited by elapsed time", () => {
+it("in random histories, a response closes the breaker, and probes are limited by elapsed time", async () => {
   const draw = fc.double({ min: 0, max: 0.999, noNaN: true });
   // `what` selects a response (0), a failure (1 to 7) or a claim.
   const step = fc.record({ passed: fc.nat(300), what: fc.nat(19), took: fc.nat(5000), draw });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 400, size: "max" }), (steps) => {
       const harness = new Harness();
       const { breaker } = harness;

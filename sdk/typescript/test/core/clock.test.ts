@@ -47,9 +47,9 @@ describe("the lease clock follows monotonic time, but also counts machine sleep"
     expect(clock() - start).toBeCloseTo(want, 6);
   });
 
-  it("it is never slower than the monotonic clock, and at most 1 s behind the wall clock", () => {
+  it("it is never slower than the monotonic clock, and at most 1 s behind the wall clock", async () => {
     const step = fc.tuple(fc.nat(5000), fc.integer({ min: -10_000, max: 10_000 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step), (steps) => {
         let monotonic = 0;
         let wall = 0;

@@ -100,14 +100,14 @@ describe("digest comparison", () => {
     }
   });
 
-  it("random digest sets follow the server's rule", () => {
+  it("random digest sets follow the server's rule", async () => {
     const sets = fc.uniqueArray(
       fc.record({ scheme: fc.constantFrom("a", "b", "c", "d"), value: fc.constantFrom(0, 0, 200) }),
       { selector: (d) => d.scheme, maxLength: 4 },
     );
     const digestsOf = (set: readonly { scheme: string; value: number }[]): Digest[] =>
       set.map(({ scheme, value }) => ({ scheme, value: Uint8Array.of(value) }));
-    fc.assert(
+    await fc.assert(
       fc.property(sets, sets, fc.boolean(), (stored, given, acceptNoCommonScheme) => {
         const { cache } = setup();
         cache.put(key(1), digestsOf(stored), completed(""));
@@ -261,12 +261,12 @@ describe("capacity", () => {
   });
 });
 
-it("in random histories, a key is cached exactly if it is unexpired and fits with all newer entries", () => {
+it("in random histories, a key is cached exactly if it is unexpired and fits with all newer entries", async () => {
   const step = fc.record({
     passed: fc.nat(2), key: fc.nat(39), size: fc.oneof({ weight: 50, arbitrary: fc.nat(599) }, fc.constant(9000)),
     lasts: fc.integer({ min: 1, max: 60 }), look: fc.nat(39),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 200, size: "max" }), (steps) => {
       const bytesMax = 9000;
       const { cache, now } = setup(bytesMax);

@@ -19,9 +19,9 @@ function key(i: number): string {
   return eventKey("orders", `event-${String(i)}`);
 }
 
-it("eventKey is distinct for distinct consumers and event IDs", () => {
+it("eventKey is distinct for distinct consumers and event IDs", async () => {
   const texts = fc.array(fc.constantFrom("", "a", "1", "/", "\0"), { minLength: 2, maxLength: 6 });
-  fc.assert(
+  await fc.assert(
     fc.property(texts, fc.nat(5), fc.nat(5), fc.constantFrom("", "/"), (parts, n, m, separator) => {
       const cut = (i: number): readonly [string, string] => [parts.slice(0, i).join(separator), parts.slice(i).join(separator)];
       const [[c1, e1], [c2, e2]] = [cut(n), cut(m)];
@@ -106,7 +106,7 @@ it("a full table is scanned for expired leases at most once a second", () => {
   expect(table.add(key(-1), "a", Infinity)).toBe(true);
 });
 
-it("in random histories, a key has at most one holder, until its deadline", () => {
+it("in random histories, a key has at most one holder, until its deadline", async () => {
   const step = fc.record({
     passed: fc.nat(50),
     what: fc.constantFrom("add", "drop"),
@@ -114,7 +114,7 @@ it("in random histories, a key has at most one holder, until its deadline", () =
     attempt: fc.constantFrom("a", "b", "c"),
     lasts: fc.oneof(fc.nat(100), fc.constant(Infinity)),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step), (steps) => {
       const { table, now } = setup();
       const model = new Map<number, { attempt: string; until: number }>();

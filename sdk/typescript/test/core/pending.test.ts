@@ -6,7 +6,7 @@ import { Failure } from "../../src/transport/errors.js";
 import { encodeCompletion } from "../../src/transport/request.js";
 import { configOf } from "../../src/api/options.js";
 import { PendingCompletions } from "../../src/failure-policy/pending-completions.js";
-import { type Scope, abortFailure } from "../../src/runtime/call-scope.js";
+import { abortFailure } from "../../src/runtime/call-scope.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { newTransport } from "../../src/transport/transport.js";
 import { FakeServer } from "../failopen/fake.js";
@@ -62,7 +62,7 @@ test("close reports a completion that times out in a round that delivers another
   const config = configOf({ transport: new FakeServer().transport });
   const runner = new CallRunner(config, newTransport(config).rpc, new RetryBudget(0, 0), new Breaker());
   runner.closing.abort();
-  const pending = new PendingCompletions(runner, async (scope: Scope, { eventId }) => {
+  const pending = new PendingCompletions(runner, async (scope, { eventId }) => {
     const responded = await sleep(eventId === "fast" ? 1 : 2 * config.closeTimeoutMs, scope.signal);
     return responded ? {} : abortFailure(scope, "complete", true);
   });

@@ -105,7 +105,7 @@ it("spend charges the same costs as record", () => {
   ]).toEqual([5, 0, 2, 1]);
 });
 
-it("in random histories, retries never exceed the initial and earned tokens", () => {
+it("in random histories, retries never exceed the initial and earned tokens", async () => {
   const step = fc.record({
     passed: fc.nat(20_000),
     succeeded: fc.nat(50),
@@ -113,7 +113,7 @@ it("in random histories, retries never exceed the initial and earned tokens", ()
     op: fc.constantFrom<Op>("claim", "complete", "release"),
     code: fc.constantFrom("unavailable", timeout),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step), (steps) => {
       const { budget, now } = setup();
       let [plain, all, earned, refilled] = [0, 0, 0, 0.001]; // `plain` is spent on calls other than completions

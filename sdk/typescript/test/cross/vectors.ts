@@ -9,11 +9,11 @@ import { linesOf, type ExtraDocument } from "./lines.js";
 const count = soak(300, 5000);
 
 /** Generates random documents. Some have a selection of pointers, which may be invalid. */
-function documents(): ExtraDocument[] {
+async function documents(): Promise<ExtraDocument[]> {
   const some = fc.array(pointer, { maxLength: 2 });
   const pointers = fc.oneof({ weight: 3, arbitrary: fc.constant([]) }, { weight: 1, arbitrary: some });
   const arbitrary = fc.record({ bytes: document, include: pointers, optional: pointers, exclude: pointers });
-  return fc.sample(arbitrary, { numRuns: count }).map(({ bytes, ...selection }, i) => ({
+  return (await fc.sample(arbitrary, { numRuns: count })).map(({ bytes, ...selection }, i) => ({
     name: `seed ${String(seed)}, ${String(i)}`,
     input_base64: bytes.toString("base64"),
     ...selection,
@@ -21,7 +21,7 @@ function documents(): ExtraDocument[] {
 }
 
 test("Go and TypeScript produce identical digests and errors for the vectors and for random documents", async () => {
-  const more = documents();
+  const more = await documents();
   const [go, ours] = await Promise.all([
     runGo("run", ["sdk/vectors"], JSON.stringify({ cases: more })),
     linesOf(more),

@@ -18,8 +18,8 @@ function hasUnsafeInteger(value: unknown): boolean {
   return typeof value === "object" && value !== null && Object.values(value).some(hasUnsafeInteger);
 }
 
-test("the canonical form preserves the value, is idempotent and ignores member order", () => {
-  fc.assert(
+test("the canonical form preserves the value, is idempotent and ignores member order", async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasUnsafeInteger(v)), (value) => {
       const text = digest.canonical(JSON.stringify(value));
       // -0 is 0, in JSON.stringify too.
@@ -31,10 +31,10 @@ test("the canonical form preserves the value, is idempotent and ignores member o
   );
 });
 
-test("random bytes either throw DigestError or canonicalize to the value that JSON.parse reads", () => {
+test("random bytes either throw DigestError or canonicalize to the value that JSON.parse reads", async () => {
   const numRuns = soak(250, 10_000);
   let accepted = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(document, (bytes) => {
       let text: string;
       try {
@@ -55,7 +55,7 @@ test("random bytes either throw DigestError or canonicalize to the value that JS
 
 test("a value has the same digest as its JSON text", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasUnsafeInteger(v)), async (value) => {
+    fc.property(fc.jsonValue({ stringUnit: "binary" }).filter((v) => !hasUnsafeInteger(v)), async (value) => {
       expect(await digest.value("t", 1, value)).toEqual(await digest.json("t", 1, JSON.stringify(value)));
     }),
     { numRuns: soak(40, 1000) },

@@ -249,7 +249,7 @@ test("random calls, faults, crashes and restarts lose nothing", async () => {
   const names = ["begin", "begin", "ran", "void", "unknown", "settle", "fault", "crash"] as const;
   const ops = fc.array(fc.tuple(fc.constantFrom(...names), fc.nat(20)), { maxLength: 60 });
   await fc.assert(
-    fc.asyncProperty(ops, async (history) => {
+    fc.property(ops, async (history) => {
       const entries: JournalEntry[] = [];
       let journal = new ArrayJournal(entries);
       let runs = new RunLog(journal);

@@ -34,8 +34,8 @@ it.each<[string, string]>([
 
 const printable = fc.integer({ min: 32, max: 126 }).map((c) => String.fromCharCode(c));
 
-it("a key is the same quoted and bare", () => {
-  fc.assert(
+it("a key is the same quoted and bare", async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: printable, minLength: 1, maxLength: 255 }), (key) => {
       expect(parseKey(`"${key.replace(/["\\]/g, "\\$&")}"`)).toStrictEqual({ found: "KEY", key });
     }),
@@ -106,8 +106,8 @@ it("event IDs match Go's, and length prefixes keep their parts distinct", async 
 it.each([
   ["portable", () => new Sha256()],
   ["native", createSha256],
-])("the %s SHA-256 hashes a body that arrives in parts", (_, create) => {
-  fc.assert(
+])("the %s SHA-256 hashes a body that arrives in parts", async (_, create) => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 5 }), (parts) => {
       const sum = create();
       for (const part of parts) sum.update(part);
@@ -117,10 +117,10 @@ it.each([
   );
 });
 
-it("form encoding matches Go's, and round-trips any byte", () => {
+it("form encoding matches Go's, and round-trips any byte", async () => {
   expect(encodeForm(new Map([["X-B", ["b c", "é"]], ["Location", ["/o?a=b&c;d~-_."]]]))).toBe("Location=%2Fo%3Fa%3Db%26c%3Bd~-_.&X-B=b+c&X-B=%E9");
   const byte = fc.string({ unit: fc.integer({ min: 0, max: 255 }).map((c) => String.fromCharCode(c)) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(fc.tuple(byte, fc.array(byte, { minLength: 1 })), { selector: ([name]) => name }), (pairs) => {
       const lines = new Map(pairs);
       expect(decodeForm(encodeForm(lines))).toStrictEqual(new Map([...lines].sort()));

@@ -21,7 +21,7 @@ const claims = { iss: "login", aud: "orders", sub: "ann", email: "ann@shop.test"
 const annPrincipal = "jwt\nlogin\nann";
 const ecPair = () => generateKeyPairSync("ec", { namedCurve: "P-256" });
 const pairs = { ES256: ecPair(), RS256: generateKeyPairSync("rsa", { modulusLength: 2048 }), EdDSA: generateKeyPairSync("ed25519") };
-const publicKeys = Object.values(pairs).map(({ publicKey }) => publicKey.export({ type: "spki", format: "pem" }).toString());
+const publicKeys = Object.values(pairs).map(({ publicKey }) => publicKey.export({ type: "spki", format: "pem" }));
 const bySecret = jwtPrincipal({ ...checks, secrets: [Buffer.alloc(32, 2), secret] });
 
 function sign(change: object = {}, key: KeyObject | Uint8Array = secret, alg = "HS256", kid?: string): Promise<string> {

@@ -3,11 +3,11 @@
 import { type Attributes, SpanStatusCode, context, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import {
-  TracerProvider,
   InMemorySpanExporter,
   type ReadableSpan,
   type Sampler,
   SimpleSpanProcessor,
+  TracerProvider,
 } from "@opentelemetry/sdk-trace";
 import { type Client, type ClientOptions, createClient, type WarifuEvent } from "../../src/index.js";
 import { tracing } from "../../src/otel.js";
@@ -36,7 +36,7 @@ export class Harness {
   /** `off` disables tracing. */
   constructor(options: ClientOptions = {}, { sampler, off }: { readonly sampler?: Sampler; readonly off?: true } = {}) {
     this.server.clock.run();
-    const spanProcessors = [new SimpleSpanProcessor(this.exporter)];
+    const spanProcessors = [new SimpleSpanProcessor({ exporter: this.exporter })];
     this.provider = new TracerProvider({ spanProcessors, ...(sampler !== undefined && { sampler }) });
     this.tracer = this.provider.getTracer("test");
     const { transport, apiKey } = this.server;

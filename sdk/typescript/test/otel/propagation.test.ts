@@ -1,6 +1,7 @@
 /** Tests how a batch request picks its parent span and links, and which trace headers it sends. */
 
-import { INVALID_SPAN_CONTEXT, type SpanContext, createTraceState } from "@opentelemetry/api";
+import { INVALID_SPAN_CONTEXT, type SpanContext } from "@opentelemetry/api";
+import { TraceState } from "@opentelemetry/core";
 import { describe, expect, test } from "vitest";
 import { headersOf, linksMax, relate } from "../../src/otel/propagation.js";
 
@@ -47,11 +48,11 @@ describe("headersOf writes W3C trace context headers", () => {
     ["not sampled", spanContext(3, 0), { traceparent: traceparent("00") }],
     ["unknown flags are cleared", spanContext(3, 0xff), { traceparent: traceparent("03") }],
     [
-      "with a trace state", { ...spanContext(3, 1), traceState: createTraceState("a=1,b=2") },
+      "with a trace state", { ...spanContext(3, 1), traceState: new TraceState("a=1,b=2") },
       { traceparent: traceparent("01"), tracestate: "a=1,b=2" },
     ],
     [
-      "an empty trace state is omitted", { ...spanContext(3, 1), traceState: createTraceState("") },
+      "an empty trace state is omitted", { ...spanContext(3, 1), traceState: new TraceState("") },
       { traceparent: traceparent("01") },
     ],
   ])("%s", (_, context, headers) => {

@@ -144,7 +144,7 @@ describe("the span of a batch request", () => {
     let calls = 0;
     // Of the three claims, only the last is sampled.
     const shouldSample: Sampler["shouldSample"] = (...[, , name]) => (name === "warifu claim" && ++calls < 3 ? off : on).shouldSample();
-    const harness = new Harness({}, { sampler: { shouldSample } });
+    const harness = new Harness({}, { sampler: { shouldSample, toString: () => "test" } });
     await Promise.all(["a", "b", "c"].map((id) => harness.client.claim(event(id))));
     expect(parentOf(harness.onlySpan("warifu send claim"))).toBe(idOf(harness.onlySpan("warifu claim")));
     expect(harness.onlySpan("warifu send claim").links).toEqual([]);

@@ -2,7 +2,7 @@
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, join, relative } from "node:path";
+import { join, relative } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
@@ -31,12 +31,8 @@ beforeAll(async () => {
 
 const npmInstall = ["install", "--allow-git=root", "--prefer-offline", "--no-audit", "--no-fund"];
 
-/** npm 12 needs a newer Node than the SDK does. */
 function installWithNpm12(project: Project): Promise<unknown> {
-  const modules = join(npm12.folder, "node_modules");
-  const bin = join(modules, `node-${process.platform}-${process.arch}/bin`);
-  const PATH = [bin, process.env["PATH"]].join(delimiter);
-  return project.run(join(bin, "node"), [join(modules, "npm/bin/npm-cli.js"), ...npmInstall, url], { PATH });
+  return project.run(process.execPath, [join(npm12.folder, "node_modules/npm/bin/npm-cli.js"), ...npmInstall, url]);
 }
 
 /** The commands of docs/build/typescript.md. Each builds the package, so only `make soak` adds the older npm. */

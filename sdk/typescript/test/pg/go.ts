@@ -92,7 +92,7 @@ export function goTests(open: OpenShop): void {
     const shop = await open();
     await shop.observer.query(ddl("postgres", "by_go"));
     await fc.assert(
-      fc.asyncProperty(deliveries, async (delivery) => {
+      fc.property(deliveries, async (delivery) => {
         await shop.observer.query("TRUNCATE warifu_inbox, by_go");
         // Each SDK writes to its own table, and the rows must be equal.
         const inNode = await applyInNode(shop, "warifu_inbox", delivery);

@@ -16,7 +16,7 @@ export function newInbox(config: Partial<InboxConfig> = {}): Inbox {
 }
 
 /** Delivers an event that changes the item's quantity by `by`. */
-export function deliver(pool: pg.Pool, id: string, by: number, item = "item", inbox: Inbox = newInbox()): Promise<InboxResult> {
+export function deliver(pool: pg.Pool, id: string, by: number, item = "item", inbox = newInbox()): Promise<InboxResult> {
   return inbox.run(pool, event(id, by), (tx) => changeStock(tx, item, by));
 }
 

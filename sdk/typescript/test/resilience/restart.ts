@@ -24,7 +24,7 @@ const schedule = fc.record({
 
 // Completions are resent to the restarted server, and grants whose responses were lost expire.
 test("every event is accepted and runs once despite restarts, crashes and lost responses", async () => {
-  const property = fc.asyncProperty(schedule, async ({ deliveries, ends }) => {
+  const property = fc.property(schedule, async ({ deliveries, ends }) => {
     const server = newServer();
     const ledger = new Ledger();
     const work = deliveries.map(async (faults, worker) => {

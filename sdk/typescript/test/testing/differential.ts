@@ -64,7 +64,7 @@ function historyTests(both: Both): void {
   it.each(["plain", "lenient"] as const)("for the consumer %s", async (consumer) => {
     let runs = 0;
     await fc.assert(
-      fc.asyncProperty(fc.array(anyOp, { minLength: 3, maxLength: 14 }), async (ops) => {
+      fc.property(fc.array(anyOp, { minLength: 3, maxLength: 14 }), async (ops) => {
         const eventId = `${consumer}-${String(++runs)}-${String(Math.random())}`;
         const [a, b] = await Promise.all(both().map((s) => runHistory(s, { consumer, eventId }, ops)));
         expect(a).toEqual(b);

@@ -6,7 +6,7 @@ import { QueryGuard, type Library } from "./library.js";
 
 interface Prisma {
   $queryRawUnsafe(text: string, ...values: unknown[]): Promise<readonly unknown[]>;
-  $transaction(work: (tx: Prisma) => Promise<unknown>, options?: unknown): Promise<unknown>;
+  $transaction(work: ((tx: Prisma) => Promise<unknown>) | readonly unknown[], options?: unknown): Promise<unknown>;
 }
 
 export const prisma: Library<Prisma> = {
