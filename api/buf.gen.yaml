@@ -24,3 +24,4 @@ plugins:
       - warifu.v1.BatchCompleteResponse
       - warifu.v1.ExtendRequest
       - warifu.v1.ExtendResponse
+      - warifu.v1.ItemError # buf generates only the files that declare a listed type

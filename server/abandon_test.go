@@ -3,8 +3,8 @@ package server_test
 import (
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -57,7 +57,7 @@ func TestAbandonReleasesOnlyTheLatestUnfinishedAttempt(t *testing.T) {
 	if found := in.findings(4); len(found) != 0 { // problems recorded for an operator; acme is tenant 4
 		t.Errorf("findings = %v, want none", found)
 	}
-	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.NewString()})
+	next, err := in.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "own", AttemptId: uuid.New().String()})
 	if next.GetGrant().GetTakeover() != warifuv1.Takeover_TAKEOVER_RELEASED {
 		t.Errorf("next claim = %v, %v, want a grant after a release", next, err)
 	}
@@ -75,7 +75,7 @@ func TestAbandonsThatChangeNothingLeaveTheRateLimitToClaims(t *testing.T) {
 	})
 	var items []*warifuv1.ReconcileItem
 	for range 100 {
-		items = append(items, notStarted(uuid.NewString(), attemptA))
+		items = append(items, notStarted(uuid.New().String(), attemptA))
 	}
 	r.reconcile("shop", items...)
 	if _, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: "new", AttemptId: attemptB}); err != nil {

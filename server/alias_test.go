@@ -5,8 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -53,7 +52,7 @@ func (r aliasFixture) mustRename(consumer, alias string) {
 
 func (r aliasFixture) claim(key, consumer, event string, want warifuv1.Decision) *warifuv1.Grant {
 	r.t.Helper()
-	res, err := r.client(key).Claim(r.t.Context(), &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString()})
+	res, err := r.client(key).Claim(r.t.Context(), &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.New().String()})
 	if err != nil || res.GetDecision() != want || res.GetConsumer() != consumer {
 		r.t.Fatalf("claim of %s/%s: got %v, %v; want %v", consumer, event, res, err, want)
 	}
@@ -157,7 +156,7 @@ func TestRemovedAliasIsAFreeName(t *testing.T) {
 	r := newAliasFixture(t)
 	r.mustRename("old", "new")
 	r.claim("acme", "new", "e", decisionGranted)
-	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
+	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String()}}
 	for range 2 { // the second is a resend with the same change ID
 		if _, err := r.aliases().RemoveAlias(t.Context(), remove); err != nil {
 			t.Fatal(err)

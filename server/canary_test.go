@@ -12,8 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
@@ -170,7 +170,7 @@ func (tr *leakDetector) requests(method protoreflect.MethodDescriptor, fence int
 	for n := range 3 {
 		things := resourceNames{
 			tenant: "acme", consumer: "orders", event: canaryEvent, prefix: canaryEvent[:8], attempt: attemptA, key: "0123456789abcdef",
-			finding: uuid.NewString(), fence: fence, tokens: map[string]string{string(method.Input().Name()): canaryOther},
+			finding: uuid.New().String(), fence: fence, tokens: map[string]string{string(method.Input().Name()): canaryOther},
 		}
 		var with []protoreflect.Name
 		if n > 0 {

@@ -6,8 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -104,7 +103,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	in.createTenant("acme", nil)
 	api := in.groups("platform")
 	put := &warifuv1.PutGroupBindingRequest{
-		Tenant: "acme", Group: "devs", Scopes: []string{"read"}, Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), DryRun: true},
+		Tenant: "acme", Group: "devs", Scopes: []string{"read"}, Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String(), DryRun: true},
 	}
 	var version int64
 	// A dry run, the change, and a resend.
@@ -130,7 +129,7 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	}
 	others.Wait()
 	unbind := &warifuv1.DeleteGroupBindingRequest{
-		Tenant: "acme", Group: "devs", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), ExpectedVersion: version},
+		Tenant: "acme", Group: "devs", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String(), ExpectedVersion: version},
 	}
 	for range 2 { // the second is a resend
 		if _, err := api.DeleteGroupBinding(ctx, unbind); err != nil {

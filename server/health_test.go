@@ -64,7 +64,7 @@ func TestStartupNeedsAResponseFromTheStore(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- srv.Run(t.Context()) }()
-	t.Cleanup(func() { <-done })
+	t.Cleanup(func() { <-done }) //nolint:errcheck // only waits for Run to return
 	r.server = srv
 	poll.Eventually(t, "a claim to succeed", func() bool {
 		_, err := r.client("shop").Claim(t.Context(), claimRequest("e", attemptA))

@@ -7,8 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -68,7 +67,7 @@ func (in *installation) histories(key string, m *warifuv1.ExplainEventRequest) s
 }
 
 func claimBy(worker, consumer, eventID string) *warifuv1.ClaimRequest {
-	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: eventID, AttemptId: uuid.NewString(), HistoryWorker: worker}
+	return &warifuv1.ClaimRequest{Consumer: consumer, EventId: eventID, AttemptId: uuid.New().String(), HistoryWorker: worker}
 }
 
 func TestExplainEventShowsHistoriesOfVisibleConsumers(t *testing.T) {

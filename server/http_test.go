@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -67,9 +68,7 @@ func (r *testServer) postRaw(url string, header http.Header, body io.Reader) htt
 		r.t.Fatal(err)
 	}
 	req.Header.Set("Authorization", "Bearer "+r.keys["shop"])
-	for k, v := range header {
-		req.Header[k] = v
-	}
+	maps.Copy(req.Header, header)
 	res, err := r.httpClient(false).Do(req)
 	if err != nil {
 		r.t.Fatal(err)

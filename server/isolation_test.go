@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
@@ -170,7 +170,7 @@ func (in *installation) collectPageTokens(n *resourceNames) {
 // absentNames returns names of the same shapes for things that do not exist.
 func absentNames(like resourceNames) resourceNames {
 	n := resourceNames{
-		tenant: "nobody", consumer: "other--consumer", event: "thing-0", prefix: "thing-", attempt: uuid.NewString(), fence: like.fence + 17,
+		tenant: "nobody", consumer: "other--consumer", event: "thing-0", prefix: "thing-", attempt: uuid.New().String(), fence: like.fence + 17,
 		key: randomText(len(like.key)), finding: hex.EncodeToString([]byte(randomText(16))), tokens: map[string]string{},
 	}
 	for list, token := range like.tokens {

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server"
@@ -97,7 +96,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 		return storagetest.Fault{Before: storage.ErrUnavailable}
 	})
 	for n := range events {
-		attempts[n] = uuid.NewString()
+		attempts[n] = uuid.New().String()
 		if got := a.claim(event(n), attempts[n]); got != warifuv1.Decision_DECISION_UNPROTECTED {
 			t.Fatalf("event %d during the outage: %v, want UNPROTECTED", n, got)
 		}
@@ -119,7 +118,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 		}
 	}
 	for n := 10; n < 15; n++ { // events 10-14 are redelivered
-		if got := a.claim(event(n), uuid.NewString()); got != warifuv1.Decision_DECISION_GRANTED {
+		if got := a.claim(event(n), uuid.New().String()); got != warifuv1.Decision_DECISION_GRANTED {
 			t.Errorf("redelivery of event %d: %v, want GRANTED", n, got)
 		}
 	}
@@ -155,7 +154,7 @@ func TestUnprotectedRunsAreJournaledAndReconciled(t *testing.T) {
 		0: warifuv1.Decision_DECISION_DUPLICATE, 9: warifuv1.Decision_DECISION_DUPLICATE, 20: warifuv1.Decision_DECISION_DUPLICATE,
 		21: warifuv1.Decision_DECISION_GRANTED,
 	} {
-		if got := a.claim(event(n), uuid.NewString()); got != want {
+		if got := a.claim(event(n), uuid.New().String()); got != want {
 			t.Errorf("redelivery of event %d: %v, want %v", n, got, want)
 		}
 	}

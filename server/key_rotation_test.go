@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -76,7 +76,7 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 		for range 3 {
 			in.clock.Advance(80 * keyDay)
 			// The response is lost, and the resend must not create a second key.
-			lost := &warifuv1.RotateKeyRequest{Tenant: "acme", Id: key.GetId(), Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
+			lost := &warifuv1.RotateKeyRequest{Tenant: "acme", Id: key.GetId(), Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String()}}
 			if _, err := in.tenantAdmin("platform").RotateKey(t.Context(), lost); err != nil {
 				t.Fatal(err)
 			}

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -51,7 +51,7 @@ type loadClient struct {
 func (m *loadClient) claimAndComplete() {
 	ctx, cancel := context.WithTimeout(m.w.t.Context(), callTimeout)
 	defer cancel()
-	sent, r := time.Now(), claimRequest(uuid.NewString(), uuid.NewString())
+	sent, r := time.Now(), claimRequest(uuid.New().String(), uuid.New().String())
 	r.Consumer = m.consumer
 	res, err := m.client.Claim(ctx, r)
 	m.mu.Lock()
@@ -217,7 +217,7 @@ func (r *testServer) openBreaker(c warifuv1connect.ClaimServiceClient, storeCall
 		return storagetest.Fault{Before: storage.ErrUnavailable}
 	})
 	for range 10 {
-		_, _ = c.Claim(r.t.Context(), claimRequest(uuid.NewString(), attemptA)) // there is no store
+		_, _ = c.Claim(r.t.Context(), claimRequest(uuid.New().String(), attemptA)) // there is no store
 		if metricValue(r.t, r, `warifu_breaker_state{state="open"}`) == 1 {
 			return
 		}
@@ -390,7 +390,7 @@ func checkEarlyRejections(t *testing.T) {
 	})
 	r.openBreaker(r.client("shop"), &atomic.Int64{})
 	valid := func() *warifuv1.ClaimRequest {
-		return &warifuv1.ClaimRequest{Consumer: "open", EventId: uuid.NewString(), AttemptId: attemptA}
+		return &warifuv1.ClaimRequest{Consumer: "open", EventId: uuid.New().String(), AttemptId: attemptA}
 	}
 	wantRejected := func(key string, m *warifuv1.ClaimRequest, want warifuv1.Reason) {
 		t.Helper()

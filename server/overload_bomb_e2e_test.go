@@ -15,10 +15,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -204,7 +204,7 @@ func TestOtherTenantsClaimsAreGrantedDuringAnAttack(t *testing.T) {
 	defer a.end()
 	// An error in a.errs ends the loop early, and a.end reports it.
 	for n := 0; (n < claimsMin || a.rejected.Load() < bombsMin) && len(a.errs) == 0; n++ {
-		res, err := c.Claim(t.Context(), claimRequest(uuid.NewString(), uuid.NewString()))
+		res, err := c.Claim(t.Context(), claimRequest(uuid.New().String(), uuid.New().String()))
 		if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_GRANTED {
 			t.Fatalf("claim %d: got %v, %v; want GRANTED", n, res, err)
 		}

@@ -15,10 +15,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -196,7 +196,7 @@ const claimTimeout = time.Second
 func (w *httpFixture) claimAndComplete(c warifuv1connect.ClaimServiceClient, result *loadResult) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), claimTimeout)
 	defer cancel()
-	start, m := time.Now(), claimRequest(uuid.NewString(), uuid.NewString())
+	start, m := time.Now(), claimRequest(uuid.New().String(), uuid.New().String())
 	res, err := c.Claim(ctx, m)
 	took := time.Since(start)
 	result.mu.Lock()

@@ -6,8 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -42,7 +41,7 @@ func (w *httpFixture) startNoisyTenant(c warifuv1connect.ClaimServiceClient, per
 }
 
 func (n *noisyResult) call(w *httpFixture, c warifuv1connect.ClaimServiceClient) {
-	_, err := c.Claim(w.t.Context(), claimRequest(uuid.NewString(), uuid.NewString()))
+	_, err := c.Claim(w.t.Context(), claimRequest(uuid.New().String(), uuid.New().String()))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err == nil {

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -115,7 +115,7 @@ func (c *workerPool) claimAndComplete(client *warifu.Client) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	c.calls.Add(1)
-	claimed, err := client.Claim(ctx, warifu.Event{Consumer: "orders", ID: uuid.NewString()})
+	claimed, err := client.Claim(ctx, warifu.Event{Consumer: "orders", ID: uuid.New().String()})
 	if err != nil {
 		return fmt.Errorf("claim: %w", err)
 	}

@@ -7,8 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -71,7 +70,7 @@ func TestOverviewShowsATenantOnlyItsOwnFigures(t *testing.T) {
 		return text
 	}
 	claim := func(key, event string) {
-		_, _ = in.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: uuid.NewString()})
+		_, _ = in.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: uuid.New().String()})
 	}
 	for range 3 {
 		claim("shop", "e")
@@ -79,7 +78,7 @@ func TestOverviewShowsATenantOnlyItsOwnFigures(t *testing.T) {
 	claim("acme", "e")
 	claim("acme", "") // is invalid, and so has no decision
 	_, err := in.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		{Consumer: "orders", EventId: "f", AttemptId: uuid.NewString()}, {Consumer: "orders", EventId: "e", AttemptId: uuid.NewString()},
+		{Consumer: "orders", EventId: "f", AttemptId: uuid.New().String()}, {Consumer: "orders", EventId: "e", AttemptId: uuid.New().String()},
 	}})
 	if err != nil {
 		t.Fatal(err)

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -240,7 +240,7 @@ func TestResentChangeIDIsAppliedOnce(t *testing.T) {
 	in.createTenant("acme", map[string][]string{"admin": {"admin:tenant"}})
 	withChangeID := func(version int64) *warifuv1.Change {
 		c := changeAtVersion(version)
-		c.ChangeId = uuid.NewString()
+		c.ChangeId = uuid.New().String()
 		return c
 	}
 	create := &warifuv1.CreateTenantRequest{Name: "once", Change: withChangeID(0)}
@@ -414,7 +414,7 @@ func TestRaisedRetentionStillRefusesOlderEvents(t *testing.T) {
 	}
 	claimOfAge := func(age time.Duration) warifuv1.Decision {
 		t.Helper()
-		m := claimRequest(uuid.NewString(), attemptA)
+		m := claimRequest(uuid.New().String(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
 		res, err := in.client("acme").Claim(ctx, m)
 		if err != nil {
@@ -451,7 +451,7 @@ func TestNewConsumerRefusesEventsOlderThanTheDefaultRetention(t *testing.T) {
 	for age, want := range map[time.Duration]warifuv1.Decision{
 		40 * time.Hour: warifuv1.Decision_DECISION_GRANTED, 50 * time.Hour: warifuv1.Decision_DECISION_TOO_OLD,
 	} {
-		m := claimRequest(uuid.NewString(), attemptA)
+		m := claimRequest(uuid.New().String(), attemptA)
 		m.EventTime = timestamppb.New(in.clock.Now().Add(-age))
 		if res, err := in.client("acme").Claim(ctx, m); err != nil || res.GetDecision() != want {
 			t.Errorf("event of age %v = %v, %v, want %v", age, res.GetDecision(), err, want)
@@ -807,7 +807,7 @@ func TestChangeIDDeduplicatesOnlyTheSameCall(t *testing.T) {
 	in.createTenant("a", nil)
 	in.createTenant("b", nil)
 	c := changeAtVersion(1)
-	c.ChangeId = uuid.NewString()
+	c.ChangeId = uuid.New().String()
 	for _, name := range []string{"a", "b"} {
 		res, err := in.platformAdmin("platform").SuspendTenant(ctx, &warifuv1.SuspendTenantRequest{Name: name, Change: c})
 		if err != nil || res.GetTenant().GetState() != warifuv1.TenantState_TENANT_STATE_SUSPENDED {
@@ -816,7 +816,7 @@ func TestChangeIDDeduplicatesOnlyTheSameCall(t *testing.T) {
 	}
 	_, err := in.platformAdmin("platform").UpdateTenant(ctx, &warifuv1.UpdateTenantRequest{Name: "gone", NewName: "b", Change: changeAtVersion(2)})
 	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
-	rename := &warifuv1.UpdateTenantRequest{Name: "a", NewName: "c", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString(), ExpectedVersion: 2}}
+	rename := &warifuv1.UpdateTenantRequest{Name: "a", NewName: "c", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String(), ExpectedVersion: 2}}
 	for range 2 {
 		if res, err := in.platformAdmin("platform").UpdateTenant(ctx, rename); err != nil || res.GetTenant().GetVersion() != 3 {
 			t.Errorf("rename = %v, %v, want version 3 after both sends", res, err)

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -49,7 +49,7 @@ func (in *installation) awaitProblems(key, want string) {
 // claimWithDigest returns a claim by a new attempt.
 func claimWithDigest(consumer, eventID, digest string) *warifuv1.ClaimRequest {
 	return &warifuv1.ClaimRequest{
-		Consumer: consumer, EventId: eventID, AttemptId: uuid.NewString(),
+		Consumer: consumer, EventId: eventID, AttemptId: uuid.New().String(),
 		Digests: []*warifuv1.Digest{{Scheme: "test", Value: []byte(digest)}},
 	}
 }

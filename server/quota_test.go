@@ -3,8 +3,7 @@ package server_test
 import (
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server"
@@ -61,7 +60,7 @@ func TestRecordQuotaRejectsOnlyNewEvents(t *testing.T) {
 		}
 	}
 	r.injectFaults(failEveryCall(storage.ErrUnavailable))
-	_, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "d", AttemptId: uuid.NewString()})
+	_, err := r.client("shop").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "open", EventId: "d", AttemptId: uuid.New().String()})
 	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
 }
 

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -217,7 +217,7 @@ func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 		"consumer": {func(m *warifuv1.ReconcileItem) { m.Consumer = "" }},
 		"event_id": {func(m *warifuv1.ReconcileItem) { m.EventId = "" }},
 		"attempt_id": {
-			func(m *warifuv1.ReconcileItem) { m.AttemptId = "" }, func(m *warifuv1.ReconcileItem) { m.AttemptId = uuid.Nil.String() },
+			func(m *warifuv1.ReconcileItem) { m.AttemptId = "" }, func(m *warifuv1.ReconcileItem) { m.AttemptId = uuid.Nil().String() },
 		},
 		"digests[0].value": {withRunDigest("")},
 		"evidence":         {func(m *warifuv1.ReconcileItem) { m.Evidence = 0 }, func(m *warifuv1.ReconcileItem) { m.Evidence = 77 }},
@@ -278,7 +278,7 @@ func TestInvalidReconcileItemFailsAloneAndNamesItsField(t *testing.T) {
 func TestRunsOfOneEventInABatchAreReconciledInOrder(t *testing.T) {
 	t.Parallel()
 	in := installWithAcme(t)
-	third := uuid.NewString()
+	third := uuid.New().String()
 	got := in.reconcile("acme",
 		unprotectedRun("e", attemptA), unprotectedRun("e", attemptB), unprotectedRun("other", attemptA), unprotectedRun("e", attemptA), unprotectedRun("e", third, withRunDigest("eight")), unprotectedRun("e", attemptB))
 	for i, want := range []warifuv1.Settlement{recorded, ranTwice, recorded, unchanged, conflict, ranTwice} {

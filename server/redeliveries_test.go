@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -34,7 +34,7 @@ func (r *testServer) planRetention(key string, m *warifuv1.PlanRetentionRequest)
 func (r *testServer) mustDecide(key string, m *warifuv1.ClaimRequest, want warifuv1.Decision) {
 	r.t.Helper()
 	if m.AttemptId == "" {
-		m.AttemptId = uuid.NewString()
+		m.AttemptId = uuid.New().String()
 	}
 	res, err := r.client(key).Claim(r.t.Context(), m)
 	if err != nil || res.GetDecision() != want {
@@ -71,8 +71,8 @@ func TestRedeliveriesAreMeasured(t *testing.T) {
 	r.mustDecide("shop", again("a"), duplicate)
 	r.clock.Advance(25 * time.Hour)
 	batch, err := r.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
-		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()}, {Consumer: "unheard", EventId: "b", AttemptId: attemptA, Record: succeeded("r")},
-		{Consumer: "orders", EventId: "a", AttemptId: uuid.NewString()},
+		{Consumer: "orders", EventId: "a", AttemptId: uuid.New().String()}, {Consumer: "unheard", EventId: "b", AttemptId: attemptA, Record: succeeded("r")},
+		{Consumer: "orders", EventId: "a", AttemptId: uuid.New().String()},
 	}})
 	if err != nil || batch.GetResults()[2].GetClaim().GetDecision() != duplicate {
 		t.Fatalf("BatchClaim = %v, %v, want a DUPLICATE", batch, err)

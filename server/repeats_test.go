@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -50,12 +49,12 @@ func TestListRepeatsCountsDecisionsPerRepeatedEvent(t *testing.T) {
 	g := in.mustGrant(claimRequest("a", attemptA))
 	in.mustGrant(claimRequest("a", attemptA)) // a resend
 	for range 2 {
-		in.mustDecide("shop", claimRequest("a", uuid.NewString()), warifuv1.Decision_DECISION_IN_PROGRESS)
+		in.mustDecide("shop", claimRequest("a", uuid.New().String()), warifuv1.Decision_DECISION_IN_PROGRESS)
 	}
 	in.mustComplete("a", g, succeeded("x"))
 	items := []*warifuv1.ClaimRequest{}
 	for _, event := range []string{"a", "a", "b", "new"} {
-		items = append(items, &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: uuid.NewString()})
+		items = append(items, &warifuv1.ClaimRequest{Consumer: "orders", EventId: event, AttemptId: uuid.New().String()})
 	}
 	in.mustGrant(claimRequest("b", attemptA))
 	if _, err := in.client("shop").BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: items}); err != nil {

@@ -3,8 +3,8 @@ package server_test
 import (
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -47,7 +47,7 @@ func provisional(m *tenant.RestoreMark) { m.Provisional = true }
 func (in *installation) wantNewEvents(want string, times ...time.Time) {
 	in.t.Helper()
 	for _, at := range times {
-		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: uuid.NewString(), AttemptId: attemptA}
+		m := &warifuv1.ClaimRequest{Consumer: "orders", EventId: uuid.New().String(), AttemptId: attemptA}
 		if !at.IsZero() {
 			m.EventTime = timestamppb.New(at)
 		}
@@ -110,7 +110,7 @@ func TestWithdrawalKeepsTheEarlierMark(t *testing.T) {
 		}
 		in.clock.Advance(10 * time.Minute)
 		request := &warifuv1.AcceptRestoreRequest{Withdraw: changeAtVersion(in.storeRestoreMark(provisional))}
-		request.Withdraw.ChangeId = uuid.NewString()
+		request.Withdraw.ChangeId = uuid.New().String()
 		for range 2 { // a resend must not withdraw the earlier mark
 			in.mustAcceptOrWithdraw(request, state)
 		}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -309,7 +309,7 @@ func TestRestoreMarkChangesAreVersionedAndAudited(t *testing.T) {
 	versions := []string{version()}
 	req := &warifuv1.MarkRestoredRequest{
 		At: timestamppb.New(in.clock.Now().Add(time.Minute)), RestoredTo: timestamppb.New(in.clock.Now().Add(-time.Hour)),
-		Change: &warifuv1.Change{Reason: "disk", ChangeId: uuid.NewString()},
+		Change: &warifuv1.Change{Reason: "disk", ChangeId: uuid.New().String()},
 	}
 	first, err := api.MarkRestored(ctx, req)
 	r := first.GetRestore()

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -97,7 +97,7 @@ func TestApplyRetentionChangesTheRecordsThatItsPreviewCounted(t *testing.T) {
 		t.Fatalf("preview = %v, %v, want 3 of 3 records shortened to 2h", seen, err)
 	}
 	req := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion())}
-	req.Change.ChangeId = uuid.NewString()
+	req.Change.ChangeId = uuid.New().String()
 	stale := &warifuv1.ApplyRetentionRequest{Consumer: "orders", Change: changeAtVersion(c.GetVersion() - 1)}
 	_, err = api.ApplyRetention(ctx, stale)
 	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)

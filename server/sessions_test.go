@@ -8,8 +8,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -31,7 +30,7 @@ func (in *installation) storeSession(person, keyID string, groups ...string) {
 	if keyID != "" {
 		owner.KeyID, owner.Group = keyID, "mapped"
 	}
-	name := registry.SessionNotePrefix + owner.KeyID + "/" + uuid.NewString()
+	name := registry.SessionNotePrefix + owner.KeyID + "/" + uuid.New().String()
 	if err := in.registryStore.PutNote(in.t.Context(), name, orPanic(json.Marshal(owner)), time.Hour); err != nil {
 		in.t.Fatal(err)
 	}

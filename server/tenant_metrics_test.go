@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -206,7 +206,7 @@ func TestPrefixKeySeesOnlyItsOwnTotals(t *testing.T) {
 		}
 		// The tenant has its 4 records. Only the unrestricted key may learn that number.
 		for key, wantTotal := range map[string]bool{"acme": true, "narrow": false} {
-			_, err := r.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "pay-out", EventId: "b", AttemptId: uuid.NewString()})
+			_, err := r.client(key).Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "pay-out", EventId: "b", AttemptId: uuid.New().String()})
 			if mustFailWith(t, err, warifuv1.Reason_REASON_QUOTA_EXCEEDED); strings.Contains(err.Error(), "4") != wantTotal {
 				t.Errorf("%s: error = %v, want the tenant's total in it = %v", key, err, wantTotal)
 			}

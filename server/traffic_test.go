@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -79,7 +79,7 @@ func withTraffic(t *testing.T, test func(*trafficFixture), opts ...option) {
 func (r *trafficFixture) startAnotherServer() (other *testServer, stop func()) {
 	r.t.Helper()
 	cfg, platform := r.cfg, *r.cfg.Platform
-	platform.Owner = uuid.NewString()
+	platform.Owner = uuid.New().String()
 	cfg.Platform, cfg.Registry, cfg.Journal = &platform, nil, nil
 	s, err := server.New(cfg)
 	if err != nil {
@@ -111,7 +111,7 @@ func (r *testServer) sendClaims(key, consumer string, events ...string) {
 	r.t.Helper()
 	batch := &warifuv1.BatchClaimRequest{}
 	for _, event := range events {
-		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.NewString(), Record: succeeded("done")})
+		batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: consumer, EventId: event, AttemptId: uuid.New().String(), Record: succeeded("done")})
 	}
 	if _, err := r.client(key).BatchClaim(r.t.Context(), batch); err != nil {
 		r.t.Fatal(err)

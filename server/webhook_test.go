@@ -14,8 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -116,7 +115,7 @@ func TestWebhookCanBeCreatedRotatedAndDeletedWithoutLeakingSecrets(t *testing.T)
 			t.Fatalf("got %v, want a message with %d signatures", res, signed)
 		}
 	}
-	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.NewString()}}
+	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String()}}
 
 	// An older server, which does not know webhooks, blocks the first one.
 	orPanic(0, in.registryStore.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))

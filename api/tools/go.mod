@@ -1,6 +1,6 @@
 module github.com/warifu/warifu/api/tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	connectrpc.com/connect/v2/cmd/protoc-gen-connect-go
@@ -9,7 +9,7 @@ tool (
 )
 
 require (
-	connectrpc.com/connect/v2 v2.0.2 // indirect
+	connectrpc.com/connect/v2 v2.2.0 // indirect
 	github.com/planetscale/vtprotobuf v0.6.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )

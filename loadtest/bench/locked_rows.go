@@ -8,10 +8,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -132,10 +132,10 @@ type locker struct {
 
 // hold claims new events, locks their rows, and retries the events until the turn ends.
 func (l *locker) hold(ctx context.Context, conn *pgx.Conn, scripts []string, turn int) error {
-	prefix := uuid.NewString()
+	prefix := uuid.New().String()
 	claims := make([]*warifuv1.ClaimRequest, lockedRowCount)
 	for i := range claims {
-		claims[i] = &warifuv1.ClaimRequest{Consumer: "locked", EventId: fmt.Sprint(prefix, i), AttemptId: uuid.NewString()}
+		claims[i] = &warifuv1.ClaimRequest{Consumer: "locked", EventId: fmt.Sprint(prefix, i), AttemptId: uuid.New().String()}
 	}
 	granted, err := l.rpc.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: claims})
 	if connect.CodeOf(err) == connect.CodeResourceExhausted {

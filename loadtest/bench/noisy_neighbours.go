@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -87,7 +87,7 @@ func sendNoise(ctx context.Context, url, key string, perSecond int) error {
 				calls.Go(func() {
 					defer func() { <-slots }()
 					// Rejections are expected.
-					_, _ = rpc.Claim(ctx, &warifuv1.ClaimRequest{Consumer: consumer, EventId: uuid.NewString(), AttemptId: uuid.NewString()})
+					_, _ = rpc.Claim(ctx, &warifuv1.ClaimRequest{Consumer: consumer, EventId: uuid.New().String(), AttemptId: uuid.New().String()})
 				})
 			default: // at the limit: skip this call
 			}

@@ -171,7 +171,7 @@ func leaveInDoubt(ctx context.Context, t *target) (err error) {
 }
 
 // preload claims and completes j.Keys events directly through the storage driver.
-func preload(ctx context.Context, j *job) (measure.Sample, error) { //nolint:unparam // all job functions share this signature
+func preload(ctx context.Context, j *job) (measure.Sample, error) {
 	return measure.Sample{}, withDriver(ctx, j, 0, func(ctx context.Context, store storeWithRegistry) error {
 		tenant, err := devTenant(ctx, store.Registry())
 		if err != nil {

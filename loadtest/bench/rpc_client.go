@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -26,7 +26,7 @@ func unary(ctx context.Context, j *job) (measure.Sample, error) {
 	return j.loop(ctx, func(ctx context.Context, _ int) (int, error) {
 		n := gen.take(1)
 		resp, err := rpc.Claim(ctx, &warifuv1.ClaimRequest{
-			Consumer: consumer, EventId: gen.id(n), AttemptId: uuid.NewString(),
+			Consumer: consumer, EventId: gen.id(n), AttemptId: uuid.New().String(),
 			Digests: []*warifuv1.Digest{{Scheme: digestScheme, Value: gen.appendDigest(nil, n)}},
 		})
 		if connect.CodeOf(err) == connect.CodeResourceExhausted {

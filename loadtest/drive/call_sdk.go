@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/oracle"

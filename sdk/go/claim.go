@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"go.opentelemetry.io/otel/trace"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -66,7 +66,7 @@ func (c *Client) Record(ctx context.Context, e Event, done Completion, opts ...C
 	defer c.gate.exit()
 	s := newClaimSettings(opts)
 	if s.generatedID {
-		s.attemptID = uuid.NewString() // both claims are one attempt, which is never abandoned
+		s.attemptID = uuid.New().String() // both claims are one attempt, which is never abandoned
 	}
 	var result Claim
 	err := c.claim(ctx, &e, s, done.message(false), &result)

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/sdk/go/internal/runjournal"
@@ -79,7 +79,7 @@ func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f)
-		f.record("e").attempt = uuid.NewString() // another attempt now holds the event
+		f.record("e").attempt = uuid.New().String() // another attempt now holds the event
 		for range 3 {
 			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
 				t.Fatalf("Claim = %s, %v; want InProgress", claim.Decision, err)
@@ -113,7 +113,7 @@ func TestAbandonedAttemptIsReportedBeforeARunOfItsEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t)
 		c.abandoned.queue.Stop()
-		c.abandoned.abandon(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.NewString()})
+		c.abandoned.abandon(&abandonedAttempt{consumer: "c", eventID: "e", id: uuid.New().String()})
 		if _, err := c.reconciler.send(t.Context(), []runjournal.Entry{{Run: runjournal.Run{Consumer: "c", EventID: "e"}}}); err != nil {
 			t.Fatal(err)
 		}
@@ -128,16 +128,16 @@ func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 	for name, prepare := range map[string]func(*testing.T, *Client, *fakeServer){
 		"claim with the caller's ID": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
-			loseClaim(t, c, f, WithAttemptID(uuid.NewString()))
+			loseClaim(t, c, f, WithAttemptID(uuid.New().String()))
 		},
 		"release with the caller's ID": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
-			loseRelease(t, c, f, WithAttemptID(uuid.NewString()))
+			loseRelease(t, c, f, WithAttemptID(uuid.New().String()))
 		},
 		"another attempt": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
 			loseClaim(t, c, f)
-			f.record("e").attempt = uuid.NewString()
+			f.record("e").attempt = uuid.New().String()
 		},
 	} {
 		// Without a release, the event stays in progress, and is in doubt once its lease has expired.
@@ -195,7 +195,7 @@ func TestAbandonedAttemptsAreBoundedInCountAndAge(t *testing.T) {
 	acknowledged := &abandonedAttempt{eventID: "e", addedAt: start}
 	add(acknowledged)
 	table.reschedule(acknowledged, false, start) // as after the server's first response
-	for add(&abandonedAttempt{eventID: uuid.NewString(), addedAt: start}) {
+	for add(&abandonedAttempt{eventID: uuid.New().String(), addedAt: start}) {
 	}
 	if n := table.queue.Len(); n != abandonedMax {
 		t.Fatalf("the table holds %d attempts, want abandonedMax", n)

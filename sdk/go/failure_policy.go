@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
@@ -14,7 +13,7 @@ import (
 // otherwise from the server. If the server cannot decide, the failure policy applies.
 func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
 	if s.attemptID == "" {
-		s.attemptID = uuid.NewString() // never one that an earlier decision of the same call abandoned
+		s.attemptID = uuid.New().String() // never one that an earlier decision of the same call abandoned
 	}
 	entry := c.policies.use(e.Consumer)
 	policy := c.policies.current(entry)

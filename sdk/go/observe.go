@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"uuid"
 
-	"github.com/google/uuid"
 	"go.opentelemetry.io/otel/trace"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -83,7 +83,7 @@ func (c *Client) newObservation(ctx context.Context, e *Event, s claimSettings) 
 		traceID: cmp.Or(s.traceID, traceText(trace.SpanContextFromContext(ctx).TraceID())),
 	}}
 	if s.generatedID {
-		o.settings.attemptID = uuid.NewString()
+		o.settings.attemptID = uuid.New().String()
 	}
 	if s.hints != nil {
 		o.forms, o.settings.hints = append(o.forms, s.hints.alternatives...), s.hints

@@ -9,8 +9,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
@@ -150,10 +149,10 @@ type firstRefusalError struct{ error }
 type secondRefusalError struct{ error }
 
 func validCallArgs() *callArgs {
-	id := uuid.NewString()
+	id := uuid.New().String()
 	return &callArgs{
 		event:      warifu.Event{Consumer: "inventory", ID: id, Digests: []warifu.Digest{{Scheme: "raw/v1", Value: []byte{1}}}},
-		grant:      warifu.Grant{Consumer: "inventory", EventID: id, AttemptID: uuid.NewString(), Fence: 1},
+		grant:      warifu.Grant{Consumer: "inventory", EventID: id, AttemptID: uuid.New().String(), Fence: 1},
 		completion: warifu.Completion{Body: []byte("done"), ContentType: "text/plain"},
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
@@ -40,7 +40,7 @@ func validateChange(c *warifuv1.Change, versionRequired bool) error {
 	if c.GetChangeId() == "" {
 		return nil
 	}
-	if parsed, err := uuid.Parse(c.GetChangeId()); err != nil || parsed == uuid.Nil {
+	if parsed, err := uuid.Parse(c.GetChangeId()); err != nil || parsed == uuid.Nil() {
 		return fault.Invalid("change.change_id", limitChangeID)
 	}
 	return nil

@@ -27,8 +27,7 @@ func readFault(err error) error {
 
 // listFault is like readFault, but reports an invalid query as the caller's error.
 func listFault(err error) error {
-	var invalid *registry.InvalidError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*registry.InvalidError](err); ok {
 		return fault.InvalidBecause(invalid.Field, invalid.Rule).WithCause(err)
 	}
 	return readFault(err)

@@ -131,7 +131,7 @@ func (c *Console) saveCredential(ctx context.Context, name string, cred credenti
 	if err != nil {
 		return fmt.Errorf("encode the token: %w", err)
 	}
-	sealed := c.signOn.credentials.Seal(nil, nil, plain, c.credentialContext(name))
+	sealed := c.signOn.credentials.Seal(nil, nil, plain, c.credentialContext(name)) //nolint:gosec // G407: the AEAD draws a random nonce
 	return c.Notes.PutNote(ctx, session.CredentialNote(name), sealed, min(c.Idle+membershipAgeMax, registry.NoteMax))
 }
 

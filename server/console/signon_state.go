@@ -79,7 +79,7 @@ func (s sealer) seal(p signOnState) (string, error) {
 	if err := enc.Encode(p); err != nil {
 		return "", fmt.Errorf("encode sign-on state: %w", err)
 	}
-	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain.Bytes(), nil)), nil // this AEAD generates its own nonces
+	return base64.RawURLEncoding.EncodeToString(s.Seal(nil, nil, plain.Bytes(), nil)), nil //nolint:gosec // G407: the AEAD draws a random nonce
 }
 
 // open decrypts a cookie value and checks its age.

@@ -190,8 +190,7 @@ func attach(err *connect.Error, detail proto.Message) *connect.Error {
 // Of converts err to a Fault. Transport errors from reading the request become client errors. Any
 // other error that is not already a Fault is a bug, and becomes Internal.
 func Of(err error) *Fault {
-	var f *Fault
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*Fault](err); ok {
 		return f
 	}
 	var connectErr *connect.Error

@@ -3,6 +3,7 @@ package pebble
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -115,9 +116,7 @@ func TestCrashedRestoreIsCompleteOrDoesNotOpen(t *testing.T) {
 		}
 		finished++
 		want := map[claim.Key]claim.Record{finishRecord.Key: finishRecord}
-		for key, rec := range acked {
-			want[key] = rec
-		}
+		maps.Copy(want, acked)
 		if err := errors.Join(checkHasAcked(s, want), s.Close()); err != nil {
 			t.Fatalf("the store with files %v opened but is incomplete: %v", names, err)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -51,9 +52,7 @@ func (l *ackedRecords) snapshot() map[claim.Key]claim.Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := make(map[claim.Key]claim.Record, len(l.records))
-	for k, r := range l.records {
-		out[k] = r
-	}
+	maps.Copy(out, l.records)
 	return out
 }
 

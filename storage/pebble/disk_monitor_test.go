@@ -104,8 +104,7 @@ func TestFailedSyncExitsTheProcessWithoutAcknowledging(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), self)
 	cmd.Env = append(os.Environ(), failedSyncEnv+"=1")
 	out, err := cmd.CombinedOutput()
-	var exit *exec.ExitError
-	if !errors.As(err, &exit) {
+	if _, ok := errors.AsType[*exec.ExitError](err); !ok {
 		t.Fatalf("child error = %v, want a non-zero exit\n%s", err, out)
 	}
 	if strings.Contains(string(out), "acknowledged") || !strings.Contains(string(out), "fatal store error") {

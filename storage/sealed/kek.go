@@ -87,7 +87,7 @@ func (k *LocalKEK) GoString() string { return k.String() }
 
 // Wrap implements KEK.
 func (k *LocalKEK) Wrap(_ context.Context, plain, aad []byte) ([]byte, error) {
-	return k.gcm.Seal(nil, nil, plain, aad), nil // this cipher generates the nonce itself
+	return k.gcm.Seal(nil, nil, plain, aad), nil //nolint:gosec // G407: the AEAD draws a random nonce
 }
 
 // Unwrap implements KEK.

@@ -83,7 +83,8 @@ func (f webhookField) seal(ctx context.Context, kek KEK) error {
 		return err
 	}
 	encode := base64.RawStdEncoding.EncodeToString
-	*f.text = registry.SealedPrefix + kek.ID() + ":" + encode(wrapped) + ":" + encode(gcm.Seal(nil, nil, []byte(*f.text), f.aad))
+	ciphertext := gcm.Seal(nil, nil, []byte(*f.text), f.aad) //nolint:gosec // G407: the AEAD draws a random nonce
+	*f.text = registry.SealedPrefix + kek.ID() + ":" + encode(wrapped) + ":" + encode(ciphertext)
 	return nil
 }
 

@@ -79,7 +79,7 @@ func (v version) atLeast(w version) bool {
 // parseVersion finds the first dotted number in a version string, such as "CockroachDB CCL v25.2.1
 // (…)" or "15.18 (Debian 15.18-1)".
 func parseVersion(text string) version {
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		parts := strings.SplitN(strings.TrimLeft(word, "v"), ".", 3)
 		if len(parts) < 2 {
 			continue

@@ -91,8 +91,7 @@ const stalePlan = "cached plan must not change result type"
 func classify(err error) (c errorClass, sent bool) {
 	var before notSentError
 	sent = !errors.As(err, &before) && !pgconn.SafeToRetry(err)
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return classOf(pg), sent
 	}
 	switch {
@@ -127,8 +126,7 @@ func classOf(pg *pgconn.PgError) errorClass {
 }
 
 func sqlState(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Code
 	}
 	return ""

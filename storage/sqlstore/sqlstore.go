@@ -23,8 +23,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/warifu/warifu/storage"
@@ -220,7 +220,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	s := &Store{cfg: c, dialect: dialer.dialect, login: &dialer.login, time: storetime.New(c.Monotonic), listLeasesMax: listLeasesMax}
 	s.wal.mu.instance = &instance{}
 	s.fences.Store(&fenceOffset{})
-	s.wal.heartbeatNote = heartbeatNotes + uuid.NewString()
+	s.wal.heartbeatNote = heartbeatNotes + uuid.New().String()
 	s.wal.mu.xids = make([]int64, c.poolSizes().total())
 	for use, p := range []**pool{poolTraffic: &s.traffic, poolSweeps: &s.sweeps, poolProbe: &s.probe, poolActivity: &s.activity} {
 		if purpose(use) == poolActivity && c.poolSizes().activity == 0 {

@@ -22,7 +22,7 @@ func printedCurlCommands(t *testing.T, welcome string) (claim, complete string) 
 		t.Fatal("missing: curl; '.ci/install curl' installs it")
 	}
 	var found []string
-	for _, block := range strings.Split(welcome, "\n\n") {
+	for block := range strings.SplitSeq(welcome, "\n\n") {
 		if strings.HasPrefix(block, "  curl ") {
 			found = append(found, block)
 		}

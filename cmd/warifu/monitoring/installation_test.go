@@ -12,8 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
@@ -226,7 +226,7 @@ func (v *server) withLoad(consumer string) *server {
 				workers.Go(func() {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
-					_ = processEvent(ctx, client, consumer, uuid.NewString()) // injected faults make some calls fail
+					_ = processEvent(ctx, client, consumer, uuid.New().String()) // injected faults make some calls fail
 				})
 			}
 		}

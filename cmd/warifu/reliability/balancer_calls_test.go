@@ -13,8 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/poll"
 )
@@ -59,7 +58,7 @@ func TestBalancerPassesEveryKindOfCall(t *testing.T) {
 		}
 		worker := &http.Client{Transport: bearerTransport{h.key, b.tlsClient.Transport}}
 		claim := func(event, more string) string {
-			return fmt.Sprintf(`{"consumer":%q,"eventId":%q,"attemptId":%q,%s}`, regrantConsumer, event, uuid.NewString(), more)
+			return fmt.Sprintf(`{"consumer":%q,"eventId":%q,"attemptId":%q,%s}`, regrantConsumer, event, uuid.New().String(), more)
 		}
 
 		// A long poll works: the second claim waits for longer than nginx's timeout for other calls,

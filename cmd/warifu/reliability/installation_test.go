@@ -9,10 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -99,7 +99,7 @@ func newKeyRef(text string) *atomic.Pointer[string] {
 
 // claimNew claims a new event, and returns an error unless it is granted.
 func (client *tenantClient) claimNew(consumer string) (op, error) {
-	o := op{kind: claimCall, consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()}
+	o := op{kind: claimCall, consumer: consumer, event: uuid.New().String(), attempt: uuid.New().String()}
 	ctx, cancel := context.WithTimeout(client.t.Context(), waitTimeout)
 	defer cancel()
 	res, err := client.Claim(ctx, &warifuv1.ClaimRequest{

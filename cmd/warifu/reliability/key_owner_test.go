@@ -6,8 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 const (
@@ -96,11 +95,11 @@ func (o *keyOwner) nextOp(key *ownedKey, k opKind) op {
 	case claimCall, recordCall:
 		next.fence = 0
 		if s.attempt == "" || o.rng.IntN(3) > 0 {
-			next.attempt = uuid.NewString()
+			next.attempt = uuid.New().String()
 		}
 	case completeCall, extendCall, releaseCall:
 		if s.attempt == "" {
-			next.attempt = uuid.NewString()
+			next.attempt = uuid.New().String()
 		}
 		if next.fence == 0 || o.rng.IntN(12) == 0 {
 			next.fence++
@@ -207,7 +206,7 @@ func (o *keyOwner) audit(c claimClient, server int, keys []*ownedKey) {
 			continue
 		}
 		rival := o.nextOp(key, claimCall)
-		rival.attempt = uuid.NewString()
+		rival.attempt = uuid.New().String()
 		if !o.resendUntilAnswered(c, server, key, rival) {
 			return
 		}

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"uuid"
 
 	"github.com/anishathalye/porcupine"
-	"github.com/google/uuid"
 )
 
 const (
@@ -144,7 +144,7 @@ func TestCheckerRejectsFalsifiedHistories(t *testing.T) {
 // validHistory has these steps, by index: 0 a is granted, 1 b is refused, 2 a releases,
 // 3 b is granted, 4 b completes, 5 a gets a duplicate, 6 a lookup shows the completion.
 func validHistory() []historyEntry {
-	a, b := uuid.NewString(), uuid.NewString()
+	a, b := uuid.New().String(), uuid.New().String()
 	newOp := func(k opKind, attempt string, fence int64, body string) op {
 		return op{kind: k, consumer: regrantConsumer, event: "e", attempt: attempt, fence: fence, body: body}
 	}

@@ -9,8 +9,7 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -94,12 +93,12 @@ func (l *lossyClient) checkExtendAndComplete(lost []replyLoss) {
 // that attempt itself; a call that the breaker refuses sends nothing.
 func (l *lossyClient) requireGrant(lost []replyLoss, call func(warifu.Event, ...warifu.ClaimOption) (warifu.Claim, error)) (string, warifu.Claim) {
 	l.t.Helper()
-	event := uuid.NewString()
+	event := uuid.New().String()
 	l.losses.loseNext(lost...)
 	start := time.Now()
 	answer, err := call(warifu.Event{Consumer: holdConsumer, ID: event})
 	if errors.Is(err, warifu.ErrUnavailable) && time.Since(start) >= time.Second {
-		attempt := cmp.Or(l.send(op{kind: lookupCall, consumer: holdConsumer, event: event}).attempt, uuid.NewString())
+		attempt := cmp.Or(l.send(op{kind: lookupCall, consumer: holdConsumer, event: event}).attempt, uuid.New().String())
 		poll.Eventually(l.t, "the circuit breaker admits the claim", func() bool {
 			answer, err = call(warifu.Event{Consumer: holdConsumer, ID: event}, warifu.WithAttemptID(attempt))
 			return !errors.Is(err, warifu.ErrUnavailable)
@@ -139,7 +138,7 @@ func (l *lossyClient) checkRelease(lost []replyLoss) {
 		l.t.Errorf("release: %v", err)
 	}
 	l.requireResent(len(lost))
-	second := l.send(op{kind: claimCall, consumer: holdConsumer, event: event, attempt: uuid.NewString()})
+	second := l.send(op{kind: claimCall, consumer: holdConsumer, event: event, attempt: uuid.New().String()})
 	if second.verdict != "GRANTED" || second.number != 2 || second.fence <= g.Fence || second.takeover != "RELEASED" {
 		l.t.Errorf("claim after the release = %+v, want attempt 2 granted with a higher fence", second)
 	}
@@ -169,7 +168,7 @@ func TestManualResendAfterALostReplyGetsTheSameGrant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := newLossyClient(t, p, warifu.WithRetry(warifu.RetryPolicy{Tries: 1}))
-			event, attempt := uuid.NewString(), uuid.NewString()
+			event, attempt := uuid.New().String(), uuid.New().String()
 			claim := func() (warifu.Claim, error) {
 				return l.sdk.Claim(t.Context(), warifu.Event{Consumer: holdConsumer, ID: event}, warifu.WithAttemptID(attempt), warifu.WithLease(leaseLength))
 			}
@@ -182,7 +181,7 @@ func TestManualResendAfterALostReplyGetsTheSameGrant(t *testing.T) {
 			if err != nil || again.Decision != warifu.Granted || again.Grant.Fence != stored.fence || again.Grant.Attempt != 1 {
 				t.Errorf("resend = %+v, %v; want the stored grant %+v", again, err, stored)
 			}
-			rival := l.send(op{kind: claimCall, consumer: holdConsumer, event: event, attempt: uuid.NewString()})
+			rival := l.send(op{kind: claimCall, consumer: holdConsumer, event: event, attempt: uuid.New().String()})
 			if rival.verdict != "IN_PROGRESS" {
 				t.Errorf("claim by another attempt = %+v, want IN_PROGRESS", rival)
 			}
@@ -206,7 +205,7 @@ func TestManualResendAfterCancellationGetsTheSameGrant(t *testing.T) {
 		}}
 	}
 	client, _ := p.dial(wrap)
-	o := op{kind: claimCall, consumer: regrantConsumer, event: "left", attempt: uuid.NewString()}
+	o := op{kind: claimCall, consumer: regrantConsumer, event: "left", attempt: uuid.New().String()}
 	if r, err := send(ctx, client, o); err != nil || r.verdict != unknown {
 		t.Fatalf("canceled claim = %+v, %v; want an unknown outcome", r, err)
 	}

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connectproto"
-	"github.com/google/uuid"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -180,7 +180,7 @@ func (client *tenantClient) claimRetryingOverload(t *testing.T, o op) (*warifuv1
 // wantUnprotected claims a new event of the FAIL_OPEN consumer, and records the run.
 func (client *tenantClient) wantUnprotected(t *testing.T, answered *unprotectedRuns) {
 	t.Helper()
-	o := op{consumer: failOpenConsumer, event: uuid.NewString(), attempt: uuid.NewString()}
+	o := op{consumer: failOpenConsumer, event: uuid.New().String(), attempt: uuid.New().String()}
 	res, err := client.claimRetryingOverload(t, o)
 	if err != nil || res.GetDecision() != warifuv1.Decision_DECISION_UNPROTECTED || res.GetGrant() != nil {
 		t.Errorf("FAIL_OPEN claim during the outage = %v, %v; want UNPROTECTED without a grant", res, err)
@@ -224,7 +224,7 @@ func (client *tenantClient) awaitProtection(t *testing.T) {
 // wantUnavailable requires Unavailable with a retry delay.
 func (client *tenantClient) wantUnavailable(t *testing.T, consumer string) {
 	t.Helper()
-	res, err := client.claimRetryingOverload(t, op{consumer: consumer, event: uuid.NewString(), attempt: uuid.NewString()})
+	res, err := client.claimRetryingOverload(t, op{consumer: consumer, event: uuid.New().String(), attempt: uuid.New().String()})
 	found, wait := errorInfo(err)
 	if connect.CodeOf(err) != connect.CodeUnavailable || found.GetRetryAfter().AsDuration() <= 0 || wait <= 0 {
 		t.Errorf("%s during the outage: %v, %v, retry in %v; want Unavailable with a retry delay", consumer, res, err, wait)
@@ -240,7 +240,7 @@ func (client *tenantClient) fillJournal(t *testing.T, answered *unprotectedRuns,
 	for range batchesMax {
 		batch := &warifuv1.BatchClaimRequest{}
 		for range items {
-			batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: failOpenConsumer, EventId: uuid.NewString() + suffix, AttemptId: uuid.NewString()})
+			batch.Items = append(batch.Items, &warifuv1.ClaimRequest{Consumer: failOpenConsumer, EventId: uuid.New().String() + suffix, AttemptId: uuid.New().String()})
 		}
 		res, err := client.BatchClaim(t.Context(), batch)
 		if err != nil {

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connectinprocess"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/uuid"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/internal/poll"
@@ -78,7 +78,7 @@ func (rc *randomClients) requireNoBlockedKey(clock *storagetest.Clock) {
 	clock.Advance(leaseLength + time.Second)
 	for key, events := range rc.history.byKey() {
 		o := events[0].op
-		r, err := send(rc.t.Context(), rc.slots[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.NewString()})
+		r, err := send(rc.t.Context(), rc.slots[0].client, op{kind: claimCall, consumer: o.consumer, event: o.event, attempt: uuid.New().String()})
 		want := []string{"GRANTED", "DUPLICATE", map[string]string{regrantConsumer: "GRANTED", holdConsumer: "IN_DOUBT"}[o.consumer]}
 		if err != nil || !slices.Contains(want, r.verdict) {
 			rc.t.Errorf("%s: claim after all faults = %+v, %v; want one of %v\n%s", key, r, err, want, formatHistory(events))

@@ -7,8 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 const (
@@ -176,7 +175,7 @@ func (rc *randomClients) randomOp(rng *rand.Rand, k opKind, key int) op {
 	grants := rc.mu.grants[o.consumer+o.event]
 	switch k {
 	case claimCall, recordCall:
-		o.attempt = uuid.NewString()
+		o.attempt = uuid.New().String()
 		if len(grants) > 0 && rng.IntN(2) == 0 {
 			o.attempt = grants[rng.IntN(len(grants))].attempt
 		} else if len(rc.mu.unanswered) > 0 && rng.IntN(2) == 0 {
@@ -184,7 +183,7 @@ func (rc *randomClients) randomOp(rng *rand.Rand, k opKind, key int) op {
 			o.consumer, o.event, o.attempt = old.consumer, old.event, old.attempt
 		}
 	case completeCall, extendCall, releaseCall:
-		o.attempt, o.fence = uuid.NewString(), 1
+		o.attempt, o.fence = uuid.New().String(), 1
 		if len(grants) > 0 {
 			g := grants[max(rng.IntN(len(grants)), rng.IntN(len(grants)))] // prefer recent grants
 			o.attempt, o.fence = g.attempt, g.fence

@@ -7,8 +7,7 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -60,7 +59,7 @@ func (race *claimRace) run(n int, claim claimer) {
 	ops := make([]op, n)
 	for i := range ops {
 		ops[i] = race.key
-		ops[i].attempt, ops[i].body = uuid.NewString(), fmt.Sprint("result of ", i)
+		ops[i].attempt, ops[i].body = uuid.New().String(), fmt.Sprint("result of ", i)
 	}
 	replies := claim(race.t, ops)
 	winner, counts := -1, map[string]int{}

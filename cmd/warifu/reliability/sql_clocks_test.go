@@ -8,8 +8,8 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -122,7 +122,7 @@ func (c *cluster) checkLeaseTiming(rng *rand.Rand) {
 		return m, time.Now()
 	}
 	c.runs++
-	holder, rival := uuid.NewString(), uuid.NewString()
+	holder, rival := uuid.New().String(), uuid.New().String()
 	start := time.Now()
 	first, granted := claimAt(order[0], holder)
 	for _, i := range order {

@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
@@ -214,7 +214,7 @@ func (r *replica) awaitGrant() bool {
 	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
 	defer cancel()
 	return poll.UntilTrue(ctx, func() bool {
-		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrantConsumer, event: uuid.NewString(), attempt: uuid.NewString()})
+		got, err := send(ctx, r.client, op{kind: claimCall, consumer: regrantConsumer, event: uuid.New().String(), attempt: uuid.New().String()})
 		if err != nil {
 			r.t.Error(err)
 		}
@@ -286,7 +286,7 @@ func (c *cluster) requireNoConnectionLeak() {
 		for _, k := range []opKind{claimCall, lookupCall} {
 			for range burstSize {
 				all.Go(func() {
-					c.mustAnswer(r, op{kind: k, consumer: holdConsumer, event: uuid.NewString(), attempt: uuid.NewString()})
+					c.mustAnswer(r, op{kind: k, consumer: holdConsumer, event: uuid.New().String(), attempt: uuid.New().String()})
 				})
 			}
 		}

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/poll"
@@ -134,7 +134,7 @@ func (l *ackLedger) want(ctx context.Context, o op, verdict, body string) reply 
 }
 
 func newAttempt(event string) op {
-	return op{kind: claimCall, consumer: "orders", event: event, attempt: uuid.NewString()}
+	return op{kind: claimCall, consumer: "orders", event: event, attempt: uuid.New().String()}
 }
 
 // process handles one event, with a redelivery while it is in progress.
@@ -142,7 +142,7 @@ func (l *ackLedger) process(ctx context.Context) { l.complete(ctx, l.begin(ctx))
 
 // begin claims a new event and redelivers it. It returns the granted attempt.
 func (l *ackLedger) begin(ctx context.Context) op {
-	o := newAttempt(uuid.NewString())
+	o := newAttempt(uuid.New().String())
 	o.fence = l.want(ctx, o, "GRANTED", "").fence
 	l.want(ctx, newAttempt(o.event), "IN_PROGRESS", "")
 	return o

@@ -11,8 +11,7 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/poll"
@@ -219,8 +218,8 @@ func (inst *upgradeFixture) runOnce(x terminal, k createdKey) {
 		inst.requireKeyWorks(p, k)
 	}
 	x.env = append(slices.Clone(x.env), "WARIFU_API_KEY_FILE="+file)
-	o := onceRun{event: uuid.NewString()}
-	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", uuid.NewString()))
+	o := onceRun{event: uuid.New().String()}
+	o.printed = string(x.run("once", "--consumer", "orders", "--event-id", o.event, "--", "echo", uuid.New().String()))
 	inst.onceRuns = append(inst.onceRuns, o)
 }
 

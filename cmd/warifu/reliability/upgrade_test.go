@@ -7,8 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/poll"
 )
@@ -168,7 +167,7 @@ func (u *upgrade) mustReplay() {
 // mustReplayAt resends the claim while the server sheds it.
 func (u *upgrade) mustReplayAt(r *replica, done op) {
 	u.t.Helper()
-	o := op{kind: claimCall, consumer: done.consumer, event: done.event, attempt: uuid.NewString()}
+	o := op{kind: claimCall, consumer: done.consumer, event: done.event, attempt: uuid.New().String()}
 	ctx, cancel := context.WithTimeout(u.t.Context(), waitTimeout)
 	defer cancel()
 	for {

@@ -17,8 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -118,7 +118,7 @@ func (hook *webhookFixture) awaitShown(text string) {
 // without a completion, the server sends a webhook message about the event.
 func (hook *webhookFixture) putInDoubt() string {
 	hook.t.Helper()
-	req := &warifuv1.ClaimRequest{Consumer: "pay", EventId: uuid.NewString(), AttemptId: uuid.NewString(), Lease: durationpb.New(time.Second)}
+	req := &warifuv1.ClaimRequest{Consumer: "pay", EventId: uuid.New().String(), AttemptId: uuid.New().String(), Lease: durationpb.New(time.Second)}
 	_, err := hook.servers[0].clientWithKey(newKeyRef(hook.key)).Claim(hook.t.Context(), req)
 	noError(hook.t, err)
 	return req.GetEventId()

@@ -7,8 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 )
@@ -50,7 +49,7 @@ type caller struct {
 func (p *process) serveCallers(client *warifu.Client, _ *slog.Logger) error {
 	return p.serveHTTP(p.serving, p.listener, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e := p.sim.ledger.event(r.Header.Get("Idempotency-Key"))
-		c := &caller{process: p, client: client, event: e, attempt: uuid.NewString()}
+		c := &caller{process: p, client: client, event: e, attempt: uuid.New().String()}
 		result := c.run()
 		if !result.Accepted {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -75,7 +74,7 @@ func (c *caller) run() warifu.Result {
 		c.sim.ledger.note(c.event, "%s on %s fails: %.120v", c.event.style, c.id, err)
 		switch {
 		case c.started && !result.Applied, errors.Is(err, warifu.ErrAttemptEnded):
-			c.attempt = uuid.NewString()
+			c.attempt = uuid.New().String()
 			unanswered = false
 		case c.started, errors.Is(err, warifu.ErrInProgress), errors.Is(err, warifu.ErrInDoubt):
 			unanswered = false

@@ -88,7 +88,7 @@ func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 	write := func(t *testing.T, storeSource, implSource string) string {
 		t.Helper()
 		dir := t.TempDir()
-		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.26\n")
+		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.27\n")
 		writeFile(t, filepath.Join(dir, "store/store.go"), storeSource)
 		writeFile(t, filepath.Join(dir, "internal/impl/impl.go"), implSource)
 		writeFile(t, filepath.Join(dir, "user/user.go"), user)
@@ -118,7 +118,7 @@ func TestNewVersionIsNoAPIBreak(t *testing.T) {
 	t.Parallel()
 	write := func(value string) string {
 		dir := t.TempDir()
-		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.26\n")
+		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.27\n")
 		writeFile(t, filepath.Join(dir, "sdk/go/sdk.go"), "package warifu\nconst Version, Other = "+value+", "+value)
 		return dir
 	}

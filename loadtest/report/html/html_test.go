@@ -133,7 +133,7 @@ func TestPageIsSelfContained(t *testing.T) {
 		ids[id[1]] = true
 	}
 	for _, by := range regexp.MustCompile(`aria-labelledby="([^"]*)"`).FindAllStringSubmatch(page, -1) {
-		for _, id := range strings.Fields(by[1]) {
+		for id := range strings.FieldsSeq(by[1]) {
 			if !ids[id] {
 				t.Errorf("aria-labelledby refers to the missing id %q", id)
 			}

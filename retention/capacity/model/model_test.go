@@ -27,8 +27,7 @@ func wantNear(t *testing.T, what string, got, want, tolerance float64) {
 // wantRejectedSettings checks that err names every setting, each in a *size.SettingError.
 func wantRejectedSettings(t *testing.T, err error, settings ...string) {
 	t.Helper()
-	var one *size.SettingError
-	if !errors.As(err, &one) {
+	if _, ok := errors.AsType[*size.SettingError](err); !ok {
 		t.Fatalf("error = %v, want a SettingError", err)
 	}
 	for _, s := range settings {

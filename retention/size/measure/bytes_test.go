@@ -13,10 +13,10 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+	"uuid"
 
 	engine "github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/warifu/warifu/storage"
@@ -182,7 +182,7 @@ func fill(b *testing.B, s storage.Store, records, batch int, result []byte) {
 				binary.BigEndian.PutUint64(digest[at:], rand.Uint64())
 			}
 			reqs[i] = claim.Request{
-				Key:     claim.Key{Tenant: 1, Consumer: "inventory", EventID: uuid.NewString()},
+				Key:     claim.Key{Tenant: 1, Consumer: "inventory", EventID: uuid.New().String()},
 				Attempt: claim.AttemptID(uuid.New()), Digests: []claim.Digest{{Scheme: "jcs-sha256/order.v2", Value: digest}},
 				InsertBefore: claim.Never, Lease: claim.LeaseDefault, Policy: claim.DefaultPolicy(),
 				Caller: claim.Caller{KeyID: "hb2k0yfr1m8q3s7t"},

@@ -25,7 +25,7 @@ func ExampleNew() {
 			fmt.Println(err)
 			return
 		}
-		order := warifu.Event{Consumer: "inventory", ID: "order-1042", Digests: []warifu.Digest{d}} //nolint:govet // the example shows a whole event
+		order := warifu.Event{Consumer: "inventory", ID: "order-1042", Digests: []warifu.Digest{d}}
 		fmt.Printf("%s %x…\n", order.Digests[0].Scheme, d.Value[:4])
 	}
 	// Output:
@@ -37,8 +37,7 @@ func ExampleNew() {
 // An integer that a float64 cannot represent exactly is rejected.
 func ExampleError() {
 	_, err := digest.JSON("payment", 1, []byte(`{"payment": {"amount": 9007199254740993.0}}`))
-	var refused *digest.Error
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*digest.Error](err); ok {
 		fmt.Println(refused.Kind, refused.Pointer)
 	}
 	// Output: INTEGER /payment/amount

@@ -9,8 +9,7 @@ import (
 	"hash/fnv"
 	"strconv"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/validate"
@@ -84,11 +83,7 @@ func (m *Message) For(consumer string) warifu.Event {
 // prepare validates e and returns a copy that has an ID. The error lists every invalid field.
 func (e Event) prepare() (Event, error) {
 	if e.ID == "" {
-		id, err := uuid.NewV7()
-		if err != nil {
-			return Event{}, fmt.Errorf("outbox: generate an event ID: %w", err)
-		}
-		e.ID = id.String()
+		e.ID = uuid.NewV7().String()
 	}
 	var errs []error
 	for _, f := range []struct {

@@ -9,8 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -20,11 +19,7 @@ import (
 // results and releases the slots. If the relay crashes at any step, the lease expires and the
 // unrecorded events are published again.
 func (r *Relay) round(ctx context.Context) (roundOutcome, error) {
-	id, err := uuid.NewRandom()
-	if err != nil {
-		return roundIdle, fmt.Errorf("generate a lease token: %w", err)
-	}
-	token := id.String()
+	token := uuid.New().String()
 	if err := r.prepare(ctx); err != nil {
 		return roundIdle, err
 	}

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -152,7 +151,7 @@ func TestSlotLeaseIsExclusiveUntilItExpires(t *testing.T) {
 		t.Helper()
 		w.write(t, Event{ID: "a", Key: "k"})
 		other := w.newRelay(t, &fakeBroker{})
-		token := uuid.NewString()
+		token := uuid.New().String()
 		paused := w.newRelay(t, PublisherFunc(func(ctx context.Context, _ []Message) []error {
 			if leased, err := other.lease(ctx, token); err != nil || len(leased) != 0 {
 				t.Errorf("another relay leased %v, %v during the lease, want nothing", leased, err)

@@ -104,8 +104,7 @@ func ForWrite(err error) *fault.Fault {
 	if errors.As(err, &f) {
 		return f
 	}
-	var over quota.Exceeded
-	if errors.As(err, &over) {
+	if over, ok := errors.AsType[quota.Exceeded](err); ok {
 		return interceptor.QuotaFault(over)
 	}
 	r, known := errorRow(err)
@@ -116,8 +115,7 @@ func ForWrite(err error) *fault.Fault {
 	if errors.Is(err, storage.ErrUnknown) || errors.Is(err, storage.ErrDamaged) {
 		return f.MaybeApplied()
 	}
-	var open breakerOpenError
-	if errors.As(err, &open) {
+	if open, ok := errors.AsType[breakerOpenError](err); ok {
 		return f.After(open.after)
 	}
 	return f

@@ -1,6 +1,6 @@
 module github.com/warifu/warifu/storage/sqlstore/dialect
 
-go 1.26.0
+go 1.27.0
 
 require github.com/cockroachdb/cockroachdb-parser v0.25.2
 

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -91,7 +91,7 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 	if err != nil {
 		return nil, false, err
 	}
-	s = &step{Tenant: t.Name, changeID: uuid.NewString()}
+	s = &step{Tenant: t.Name, changeID: uuid.New().String()}
 	if stored == nil {
 		s.Action = stepCreate
 		setRequest(a, s, a.platformAPI.CreateTenant, &warifuv1.CreateTenantRequest{
@@ -193,7 +193,7 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 	if err != nil {
 		return nil, err
 	}
-	s := &step{Action: stepCreate, Tenant: tenant, Consumer: wanted.Name, changeID: uuid.NewString()}
+	s := &step{Action: stepCreate, Tenant: tenant, Consumer: wanted.Name, changeID: uuid.New().String()}
 	if stored != nil {
 		s.Action, s.version = stepUpdate, stored.GetVersion()
 		s.Fields = consumerDifference(stored, policy, wanted)
@@ -222,7 +222,7 @@ func (a *applier) deleteConsumerSteps(tenant string, left map[string]*warifuv1.C
 	var steps []*step
 	for name, c := range left {
 		s := &step{
-			Action: stepDelete, Tenant: tenant, Consumer: name, changeID: uuid.NewString(), version: c.GetVersion(),
+			Action: stepDelete, Tenant: tenant, Consumer: name, changeID: uuid.New().String(), version: c.GetVersion(),
 			warnings: []string{"the consumer and its policy will be deleted"},
 		}
 		setRequest(a, s, a.tenantAPI.DeleteConsumer, &warifuv1.DeleteConsumerRequest{Tenant: tenant, Name: name})

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -51,7 +51,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 	}
 	for _, g := range wanted {
 		old := bindingOf(stored, g.Name)
-		s := &step{Action: stepCreate, Tenant: tenantName, Group: g.Name, changeID: uuid.NewString(), version: old.GetVersion()}
+		s := &step{Action: stepCreate, Tenant: tenantName, Group: g.Name, changeID: uuid.New().String(), version: old.GetVersion()}
 		if s.Fields = appendIfChanged(nil, "scopes", output.OrDash(scopeText(old.GetScopes())), scopeText(g.Scopes)); s.Fields == nil {
 			continue
 		}
@@ -77,7 +77,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 }
 
 func (a *applier) unbindStep(tenantName string, b *warifuv1.GroupBinding) *step {
-	s := &step{Action: stepDelete, Tenant: tenantName, Group: b.GetGroup(), changeID: uuid.NewString(), version: b.GetVersion(), warnings: []string{unbindWarning}}
+	s := &step{Action: stepDelete, Tenant: tenantName, Group: b.GetGroup(), changeID: uuid.New().String(), version: b.GetVersion(), warnings: []string{unbindWarning}}
 	setRequest(a, s, a.groupAPI.DeleteGroupBinding, &warifuv1.DeleteGroupBindingRequest{Tenant: tenantName, Group: b.GetGroup()})
 	return s
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -135,7 +135,7 @@ func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv
 }
 
 func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
-	s := &step{Action: stepCreate, Tenant: tenantName, Key: d.Name, changeID: uuid.NewString()}
+	s := &step{Action: stepCreate, Tenant: tenantName, Key: d.Name, changeID: uuid.New().String()}
 	s.Fields = appendIfChanged(s.Fields, "scopes", "-", scopeText(d.Scopes))
 	s.Fields = appendIfChanged(s.Fields, "consumer_prefix", "-", output.OrDash(d.ConsumerPrefix))
 	s.Fields = appendIfChanged(s.Fields, "expires", output.Time(nil), output.Time(d.expiry()))
@@ -174,7 +174,7 @@ func (a *applier) saveSecret(ctx context.Context, s *step, created *warifuv1.Cre
 
 func (a *applier) revokeKeyStep(tenantName string, k *warifuv1.Key) *step {
 	s := &step{
-		Action: stepDelete, Tenant: tenantName, Key: k.GetNote(), KeyID: k.GetId(), changeID: uuid.NewString(), version: k.GetVersion(),
+		Action: stepDelete, Tenant: tenantName, Key: k.GetNote(), KeyID: k.GetId(), changeID: uuid.New().String(), version: k.GetVersion(),
 		warnings: []string{"the key will be revoked, and servers will reject it within 5 s; last used: " + output.Time(k.GetLastUsedAt())},
 	}
 	setRequest(a, s, a.tenantAPI.RevokeKey, &warifuv1.RevokeKeyRequest{Tenant: tenantName, Id: k.GetId()})

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
@@ -76,7 +76,7 @@ func (a *applier) compareWebhook(ctx context.Context, tenant string, exists bool
 }
 
 func (a *applier) putWebhookStep(tenant string, stored *warifuv1.Webhook, wanted *declaredWebhook) *step {
-	s := &step{Action: stepUpdate, Tenant: tenant, Webhook: true, changeID: uuid.NewString(), version: stored.GetVersion()}
+	s := &step{Action: stepUpdate, Tenant: tenant, Webhook: true, changeID: uuid.New().String(), version: stored.GetVersion()}
 	if stored == nil {
 		s.Action = stepCreate
 	}
@@ -132,7 +132,7 @@ func (a *applier) saveWebhookSecret(ctx context.Context, s *step, created *warif
 
 func (a *applier) deleteWebhookStep(tenant string, stored *warifuv1.Webhook) *step {
 	s := &step{
-		Action: stepDelete, Tenant: tenant, Webhook: true, changeID: uuid.NewString(), version: stored.GetVersion(),
+		Action: stepDelete, Tenant: tenant, Webhook: true, changeID: uuid.New().String(), version: stored.GetVersion(),
 		warnings: []string{"the tenant will get no messages about its claims in doubt"},
 	}
 	setRequest(a, s, a.webhookAPI.DeleteWebhook, &warifuv1.DeleteWebhookRequest{Tenant: tenant})

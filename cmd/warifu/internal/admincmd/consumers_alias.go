@@ -4,8 +4,8 @@ import (
 	"context"
 	"io"
 	"slices"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -93,7 +93,7 @@ func (c *baseCommand) removeAlias(ctx context.Context, tenant, alias string, cha
 // earlier step creates the consumer.
 func (a *applier) compareAliases(tenant string, stored *warifuv1.Consumer, wanted *declaredConsumer, prune bool) (steps []*step) {
 	newStep := func(before, after string) *step {
-		s := &step{Action: stepUpdate, Tenant: tenant, Consumer: wanted.Name, changeID: uuid.NewString(), Fields: []fieldChange{{"alias", before, after}}}
+		s := &step{Action: stepUpdate, Tenant: tenant, Consumer: wanted.Name, changeID: uuid.New().String(), Fields: []fieldChange{{"alias", before, after}}}
 		steps = append(steps, s)
 		return s
 	}

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -80,7 +80,7 @@ func (o *keyOutput) save(ctx context.Context, c *tenantAdminCommand, k *warifuv1
 		return nil
 	}
 	_, failed := client.Call(ctx, &c.client, c.api.RevokeKey, &warifuv1.RevokeKeyRequest{
-		Tenant: c.client.Tenant(), Id: k.GetId(), Change: &warifuv1.Change{Reason: "the key could not be saved", ChangeId: uuid.NewString()},
+		Tenant: c.client.Tenant(), Id: k.GetId(), Change: &warifuv1.Change{Reason: "the key could not be saved", ChangeId: uuid.New().String()},
 	})
 	if failed != nil {
 		return errors.Join(err, fmt.Errorf("the secret of key %s is lost and revoking the key failed: %w", output.Plain(k.GetId()), failed))

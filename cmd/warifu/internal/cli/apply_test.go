@@ -50,7 +50,7 @@ func (f *fakeAPI) apply(text string, more ...string) clitest.Outcome {
 // takeChanges is takeMethodNames without reads and dry runs.
 func (f *fakeAPI) takeChanges() string {
 	var out []string
-	for _, name := range strings.Fields(f.takeMethodNames()) {
+	for name := range strings.FieldsSeq(f.takeMethodNames()) {
 		if !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && !strings.HasSuffix(name, "(dry)") {
 			out = append(out, name)
 		}

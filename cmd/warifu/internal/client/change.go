@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -55,9 +55,9 @@ const ReasonBytesMax = 1024
 // generates the change ID once, so that retries are the same change.
 func (f *ChangeFlags) Prepare() error {
 	if f.id == "" {
-		f.id = uuid.NewString()
+		f.id = uuid.New().String()
 	}
-	if id, err := uuid.Parse(f.id); err != nil || id == uuid.Nil {
+	if id, err := uuid.Parse(f.id); err != nil || id == uuid.Nil() {
 		return exit.Usagef("--change-id %q is not a UUID", f.id)
 	}
 	if f.DryRun && f.Reason == "" {

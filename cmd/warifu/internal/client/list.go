@@ -82,7 +82,7 @@ func eachPage[P pageResponse](limit int, token string, fetch func(size uint32, t
 	for count := 0; limit == 0 || count < limit; {
 		size := uint32(pageSizeMax)
 		if limit > 0 {
-			size = uint32(min(pageSizeMax, limit-count)) //nolint:gosec // 1-500
+			size = uint32(min(pageSizeMax, limit-count))
 		}
 		p, err := fetch(size, token)
 		if err != nil {

@@ -132,7 +132,7 @@ func parseKEKFiles(text string) (files []kekFile, err error) {
 	if text == "" {
 		return nil, nil
 	}
-	for _, part := range strings.Split(text, ",") {
+	for part := range strings.SplitSeq(text, ",") {
 		id, path, ok := strings.Cut(strings.TrimSpace(part), "=")
 		if !ok || id == "" || path == "" {
 			return nil, fmt.Errorf("%q is not id=path", part)

@@ -99,5 +99,5 @@ func (d *backupDir) Room() (free, needs int64, err error) {
 	if errors.Is(err, vfs.ErrUnsupported) { // in-memory file system in tests
 		return needs, needs, nil
 	}
-	return int64(min(usage.AvailBytes, 1<<62)), needs, err //nolint:gosec // min keeps it in range
+	return int64(min(usage.AvailBytes, 1<<62)), needs, err
 }

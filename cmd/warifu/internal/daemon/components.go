@@ -7,8 +7,7 @@ import (
 	"io"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
@@ -53,7 +52,7 @@ type components struct {
 // registry, the tenant cache holds only the tenants of the configuration file.
 func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (*components, error) {
 	comps := &components{directory: tenant.NewDirectory(configured), store: store.Store}
-	owner := "server-" + uuid.NewString()
+	owner := "server-" + uuid.New().String()
 	err := errors.Join(d.openEncryption(comps, store), d.openSyncer(comps, store, configured), d.openQuotas(comps, store, owner))
 	if err != nil {
 		return nil, err

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"text/template"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
@@ -146,7 +146,7 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 		}
 		return printWelcome(sys.Stdout, welcome{
 			URL: url, Console: consoleURL, Docs: docsURL, Key: key, Data: storeLocation(c.Target()), KeyFile: system.Absolute(filepath.Join(c.Data, devKeyFile)),
-			Program: system.Program(), EventID: "order-" + uuid.NewString()[:8], AttemptID: uuid.NewString(), Examples: examples,
+			Program: system.Program(), EventID: "order-" + uuid.New().String()[:8], AttemptID: uuid.New().String(), Examples: examples,
 		})
 	}
 	return d.run(cmd.Context())

@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -40,7 +40,7 @@ const workers = 3
 func (s service) request(o order, worker int) *warifuv1.ClaimRequest {
 	digest := sha256.Sum256(fmt.Appendf(nil, "%s %d", o.id, o.quantity))
 	return &warifuv1.ClaimRequest{
-		Consumer: s.consumer, EventId: o.id, AttemptId: uuid.NewString(), EventTime: timestamppb.New(o.created),
+		Consumer: s.consumer, EventId: o.id, AttemptId: uuid.New().String(), EventTime: timestamppb.New(o.created),
 		Digests:        []*warifuv1.Digest{{Scheme: "sha256/order.v1", Value: digest[:]}},
 		HistoryWorker:  fmt.Sprintf("%s-%d", s.name, worker%workers),
 		HistoryTraceId: fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()|1),

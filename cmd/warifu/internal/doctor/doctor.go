@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -212,7 +212,7 @@ func (d *doctor) checkWrite(ctx context.Context) checkResult {
 		return checkResult{"write", statusFail, err.Error()}
 	}
 	start := d.sys.Now()
-	resp, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.NewString()}, warifu.Completion{})
+	resp, err := client.Record(ctx, warifu.Event{Consumer: doctorConsumer, ID: uuid.New().String()}, warifu.Completion{})
 	took := d.sys.Now().Sub(start)
 	if err = errors.Join(err, client.Close()); err != nil {
 		return checkResult{"write", statusFail, err.Error()}

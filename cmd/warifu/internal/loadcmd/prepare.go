@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -195,7 +195,7 @@ func (c *prepareCommand) createKey(ctx context.Context, t *tenantPlan) error {
 func (c *prepareCommand) keyFile(tenant string) string { return filepath.Join(c.dir, tenant+".key") }
 
 func (c *prepareCommand) change() *warifuv1.Change {
-	return &warifuv1.Change{Reason: c.reason, ChangeId: uuid.NewString()}
+	return &warifuv1.Change{Reason: c.reason, ChangeId: uuid.New().String()}
 }
 
 func (c *prepareCommand) printSummary(s *scenario.Scenario, file string, all []tenantPlan) error {

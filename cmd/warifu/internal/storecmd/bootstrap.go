@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/api/input"
@@ -185,7 +185,7 @@ func (b *bootstrapCommand) addKey(ctx context.Context, reg registry.Registry) (t
 // withBootstrapLease only warns if it cannot release the lease: that expires anyway, and the new key
 // must not be lost.
 func withBootstrapLease(ctx context.Context, sys *system.System, reg registry.Registry, run func() error) error {
-	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.NewString(), bootstrapLeaseTTL)
+	lease, held, err := reg.Lease(ctx, bootstrapLease, uuid.New().String(), bootstrapLeaseTTL)
 	if err != nil {
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
@@ -91,7 +91,7 @@ func fillWithEvents(b *testing.B, dir string, n int) {
 			var random [100]byte
 			must(rand.Read(random[:]))
 			digest := sha256.Sum256(random[:])
-			reqs[i] = request(uuid.NewString())
+			reqs[i] = request(uuid.New().String())
 			reqs[i].Digests[0].Value = digest[:]
 			reqs[i].Record = new(claim.Completion{Outcome: claim.Succeeded, Body: hex.AppendEncode(nil, random[:])}.Summed())
 		}

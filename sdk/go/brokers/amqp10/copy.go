@@ -2,9 +2,9 @@ package amqp10
 
 import (
 	"maps"
+	"uuid"
 
 	"github.com/Azure/go-amqp"
-	"github.com/google/uuid"
 
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
@@ -51,7 +51,7 @@ func copyOf(m *amqp.Message, extra map[string]string) *amqp.Message {
 		properties := *m.Properties
 		properties.UserID, properties.AbsoluteExpiryTime = nil, nil
 		if isFromServiceBus(m) && properties.MessageID != nil {
-			headers[savedMessageID], properties.MessageID = properties.MessageID, uuid.NewString()
+			headers[savedMessageID], properties.MessageID = properties.MessageID, uuid.New().String()
 		}
 		copied.Properties = &properties
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"uuid"
 
 	"github.com/Azure/go-amqp"
-	"github.com/google/uuid"
 
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
@@ -25,7 +25,7 @@ type management struct {
 // openManagement attaches the links in a new session. If replyAddress is empty, the broker creates a
 // temporary queue for the replies.
 func openManagement(ctx context.Context, conn *amqp.Conn, address, replyAddress string) (_ *management, err error) {
-	m := &management{replyTo: uuid.NewString(), reading: make(chan struct{}, 1)}
+	m := &management{replyTo: uuid.New().String(), reading: make(chan struct{}, 1)}
 	if m.session, err = conn.NewSession(ctx, nil); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func openManagement(ctx context.Context, conn *amqp.Conn, address, replyAddress 
 const repliesInFlight = 256
 
 func (m *management) call(ctx context.Context, headers map[string]any, body any) (*amqp.Message, error) {
-	id, reply := uuid.NewString(), make(chan *amqp.Message, 1)
+	id, reply := uuid.New().String(), make(chan *amqp.Message, 1)
 	m.waiting.Store(id, reply)
 	defer m.waiting.Delete(id)
 	request := &amqp.Message{Properties: &amqp.MessageProperties{MessageID: id, ReplyTo: &m.replyTo}, ApplicationProperties: headers, Value: body}

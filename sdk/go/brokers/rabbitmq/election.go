@@ -28,7 +28,7 @@ func (b *broker) elect(ctx context.Context) (consumer.Term, error) {
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	go func() {
 		defer close(lost)
-		<-closed
+		<-closed //nolint:errcheck // any close ends the term
 	}()
 	term := consumer.Term{Lost: lost, End: func() { disconnect(conn); <-lost }}
 	defer context.AfterFunc(ctx, func() { disconnect(conn) })()

@@ -111,12 +111,12 @@ func (s *session) watch(ctx context.Context, closed <-chan *amqp.Error) {
 			_ = s.call(func() error { s.cancelled = true; return s.channel.Cancel(s.window.tag, false) })
 		}
 	case <-s.closing:
-	case <-closed:
+	case <-closed: //nolint:errcheck // any close ends the session
 	}
 	select {
 	case <-s.closing:
 		_ = s.call(s.channel.Close) // waits for the broker to process the acknowledgements
-	case <-closed:
+	case <-closed: //nolint:errcheck // any close ends the session
 	}
 }
 

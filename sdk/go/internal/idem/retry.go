@@ -6,8 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/warifu/warifu/internal/backoff"
 )
@@ -63,5 +62,5 @@ func Key(ctx context.Context) string {
 	if key, ok := ctx.Value(keyKey{}).(string); ok {
 		return key
 	}
-	return uuid.NewString()
+	return uuid.New().String()
 }

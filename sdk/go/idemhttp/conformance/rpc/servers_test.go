@@ -101,7 +101,7 @@ func serveGRPC(t *testing.T, m *idemrpc.Middleware, handle app) string {
 	grpc_health_v1.RegisterHealthServer(s, health.NewServer())
 	listener, done := must(net.Listen("tcp", "127.0.0.1:0")), make(chan error)
 	go func() { done <- s.Serve(listener) }()
-	t.Cleanup(func() { s.Stop(); <-done })
+	t.Cleanup(func() { s.Stop(); <-done }) //nolint:errcheck // only waits for Serve to return
 	return listener.Addr().String()
 }
 
