@@ -22,6 +22,12 @@ func TestValueHashesCanonicalJSONOrRejectsLossyInput(t *testing.T) {
 		Any  any            `json:"any,omitempty"`
 		Map  map[string]int `json:"map,omitempty"`
 	}
+	type quoted struct {
+		Text string `json:"text,string"`
+	}
+	type quotedList struct {
+		Items []string `json:"items,string"` //nolint:staticcheck // the option has no effect on a slice
+	}
 	for _, tt := range []struct {
 		name    string
 		value   any
@@ -36,6 +42,12 @@ func TestValueHashesCanonicalJSONOrRejectsLossyInput(t *testing.T) {
 		{name: "invalid UTF-8", value: order{Note: "a\xffb"}, kind: UTF8, pointer: "/note"},
 		{name: "invalid UTF-8 in a name", value: order{Map: map[string]int{"a\xff": 1}}, kind: UTF8, pointer: "/map"},
 		{name: "invalid UTF-8 within", value: []any{1, order{Any: []string{"\xed\xa0\x80"}}}, kind: UTF8, pointer: "/1/any/0"},
+		{name: "invalid UTF-8 after a U+FFFD", value: []string{"\ufffd", "\xff"}, kind: UTF8, pointer: "/1"},
+		{name: "invalid UTF-8 in raw JSON", value: order{Any: json.RawMessage("[\"\xff\"]")}, kind: UTF8, pointer: "/any/0"},
+		{name: "invalid UTF-8 from MarshalText", value: []any{textValue("\xff")}, kind: UTF8, pointer: "/0"},
+		{name: "invalid UTF-8 in a quoted field", value: quoted{"\xff"}, kind: UTF8},
+		{name: "U+FFFD in a quoted field", value: quoted{"\ufffd"}, text: "{\"text\":\"\\\"\ufffd\\\"\"}"},
+		{name: "U+FFFD beside a tag that only version 1 accepts", value: quotedList{Items: []string{"\ufffd"}}, text: "{\"items\":[\"\ufffd\"]}"},
 		{name: "a large integer", value: order{ID: 1 << 53}, kind: Integer, pointer: "/id"},
 		{name: "a large float", value: []float64{1e20}, kind: Integer, pointer: "/0"},
 		{name: "NaN", value: []float64{math.NaN()}, kind: Unencodable},
@@ -61,6 +73,10 @@ func TestValueHashesCanonicalJSONOrRejectsLossyInput(t *testing.T) {
 		})
 	}
 }
+
+type textValue string
+
+func (v textValue) MarshalText() ([]byte, error) { return []byte(v), nil }
 
 // An error names the member at fault, but never quotes a value.
 func TestErrorsHoldNoContent(t *testing.T) {

@@ -1,8 +1,13 @@
 package digest
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
+	"errors"
 	"strings"
+	"unicode/utf8"
 )
 
 // DepthMax is the maximum nesting depth of arrays and objects.
@@ -37,9 +42,8 @@ type parser struct {
 	text string
 	pos  int
 	path path
-	// fromMarshal means that json.Marshal produced the text. The escape \ufffd then marks invalid
-	// UTF-8, because Marshal writes a real U+FFFD unescaped.
-	fromMarshal bool
+
+	fromMarshal bool // json.Marshal produced the text
 }
 
 func parse(document []byte, fromMarshal bool) (node, error) {
@@ -62,7 +66,27 @@ func parseValue(v any) (node, error) {
 	if err != nil {
 		return node{}, &Error{Kind: Unencodable, Offset: -1, cause: err}
 	}
+	if bytes.Contains(document, []byte(string(utf8.RuneError))) {
+		if err := checkUTF8(v); err != nil {
+			return node{}, err
+		}
+	}
 	return parse(document, true)
+}
+
+// checkUTF8 encodes v again, to tell a real U+FFFD from one that json.Marshal put in place of invalid UTF-8.
+func checkUTF8(v any) error {
+	strict := jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
+	if _, err := jsonv2.Marshal(v, strict); err == nil {
+		return nil
+	}
+	// Only the errors of version 2 have a location. They cannot decide, because they also cover harmless struct tags.
+	_, err := jsonv2.Marshal(v, strict, json.ReportErrorsWithLegacySemantics(false))
+	invalid := &Error{Kind: UTF8, Offset: -1}
+	if at, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		invalid.Pointer = string(at.JSONPointer)
+	}
+	return invalid
 }
 
 func (p *parser) fail(k Kind) error {

@@ -57,9 +57,6 @@ func (p *parser) escape() (rune, error) {
 	if !ok {
 		return 0, p.fail(Syntax)
 	}
-	if p.fromMarshal && r == utf8.RuneError {
-		return 0, p.fail(UTF8)
-	}
 	if !utf16.IsSurrogate(r) {
 		return r, nil
 	}
