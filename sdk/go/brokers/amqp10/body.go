@@ -92,16 +92,10 @@ func jsonMap(m reflect.Value) any {
 	}
 	encoded := make([]json.RawMessage, len(pairs))
 	for i, pair := range pairs {
-		encoded[i] = marshal(pair)
+		encoded[i] = marshal(pair[:])
 	}
 	slices.SortFunc(encoded, func(a, b json.RawMessage) int { return cmp.Compare(string(a), string(b)) })
 	return encoded
 }
 
-func marshal(value any) []byte {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(value) //nolint:errchkjson // jsonValue leaves nothing that could fail
-	return bytes.TrimSuffix(text.Bytes(), []byte("\n"))
-}
+func marshal(value any) []byte { return adapter.JSONBody(value, false) }

@@ -102,6 +102,18 @@ func TestJetStreamConsumerWithBackOffIsAConfigError(t *testing.T) {
 	})
 }
 
+// The default digest covers the body, so other bytes would make a redelivery after an upgrade a mismatch.
+func TestRedisBodyOfBinaryFieldsKeepsItsReleasedBytes(t *testing.T) {
+	t.Parallel()
+	s := newScenario(t, target{adapter: "redis"}, queueOptions{})
+	client := connectRedis(s.URL)
+	t.Cleanup(func() { _ = client.Close() })
+	check(t, client.XAdd(t.Context(), &redis.XAddArgs{Stream: s.dead.Name, Values: []string{"id", "1", "image", "<\xff"}}).Err())
+	if got, want := string(fetch(t, s.dead, 1)[0].Body), `{"id":"1","image":"\u003c\ufffd"}`; got != want {
+		t.Errorf("body = %s, want %s", got, want)
+	}
+}
+
 // A consumer that never returns reads an entry, and the stream is then trimmed.
 func TestRedisDeadLettersPendingEntriesThatWereTrimmed(t *testing.T) {
 	t.Parallel()

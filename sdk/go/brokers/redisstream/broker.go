@@ -6,7 +6,6 @@ package redisstream
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -228,11 +227,13 @@ func (s *session) message(entry redis.XMessage) consumer.Message {
 		return m
 	}
 	// Build the body from the fields, except metadata that can differ between deliveries.
-	fields := maps.Clone(m.Headers)
-	maps.DeleteFunc(fields, func(name, _ string) bool {
-		return strings.HasPrefix(name, "warifu-") || name == "traceparent" || name == "tracestate"
-	})
-	m.Body, _ = json.Marshal(fields) //nolint:errchkjson // strings always encode
+	fields := make(map[string]any, len(m.Headers))
+	for name, value := range m.Headers {
+		if !strings.HasPrefix(name, "warifu-") && name != "traceparent" && name != "tracestate" {
+			fields[name] = value
+		}
+	}
+	m.Body = adapter.JSONBody(fields, true)
 	return m
 }
 
