@@ -71,7 +71,13 @@ func failureOf(err error, info *connect.CallInfo) *rpc.Failure {
 	code := connect.Code(s.GetCode()) //nolint:gosec // see statusOf
 	broken := code == connect.CodeInternal || code == connect.CodeUnknown || errors.Is(err, io.ErrUnexpectedEOF)
 	replayed := info.ResponseHeader().Has(idem.HeaderReplayed) || info.ResponseTrailer().Has(idem.HeaderReplayed)
-	return &rpc.Failure{Status: s, Replayed: replayed, Broken: broken && !isRemote(err)}
+	return &rpc.Failure{Status: s, Replayed: replayed, Broken: broken && !fromServer(err)}
+}
+
+// fromServer reports whether the server sent err. connect-go also marks the transport's errors as remote, but gives them a cause.
+func fromServer(err error) bool {
+	coded, ok := errors.AsType[*connect.Error](err)
+	return ok && coded.IsRemote() && coded.Unwrap() == nil
 }
 
 // deferredCall is a unary stream that keeps its request, and makes all attempts in Receive.

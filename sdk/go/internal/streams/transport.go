@@ -6,6 +6,7 @@ package streams
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -232,7 +233,7 @@ func (c *call) overHTTP(response any) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	if err := s.Send(c.request); err != nil {
+	if err := s.Send(c.request); err != nil && !errors.Is(err, io.EOF) { // after EOF, Receive has the server's error
 		return err
 	}
 	if err := s.CloseSend(); err != nil {

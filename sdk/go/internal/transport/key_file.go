@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 
 	"connectrpc.com/connect/v2"
@@ -66,7 +67,7 @@ func (c *keyedCall) roundTrip(key string, response any) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	if err := s.Send(c.request); err != nil {
+	if err := s.Send(c.request); err != nil && !errors.Is(err, io.EOF) { // after EOF, Receive has the server's error
 		return err
 	}
 	if err := s.CloseSend(); err != nil {

@@ -321,6 +321,34 @@ func TestServiceConfigRetriesKeepTheKey(t *testing.T) {
 	}
 }
 
+func TestConnectClientsRetryAResponseThatBreaksOff(t *testing.T) {
+	t.Parallel()
+	for library, connect := range clients {
+		if !strings.HasPrefix(library, "connect-go") {
+			continue
+		}
+		t.Run(library, func(t *testing.T) {
+			t.Parallel()
+			const attempts = 2
+			keys := make(chan string, attempts)
+			address := serveHTTP(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				keys <- r.Header.Get(headerKey)
+				w.Header().Set("Content-Type", r.Header.Get("Content-Type"))
+				_, _ = w.Write([]byte{0, 0})
+				_ = http.NewResponseController(w).Flush()
+				panic(http.ErrAbortHandler)
+			}))
+			got := connect(t, address, &idemrpc.ClientConfig{Retry: idemhttp.Retry{Attempts: attempts}})(t.Context(), order(), nil)
+			if len(keys) != attempts {
+				t.Fatalf("got %+v after %d requests, want %d", got, len(keys), attempts)
+			}
+			if first, second := <-keys, <-keys; first != second {
+				t.Errorf("keys = %q and %q, want the same", first, second)
+			}
+		})
+	}
+}
+
 func TestMiddlewareAndProxyRefuseGRPC(t *testing.T) {
 	t.Parallel()
 	m := must(idemhttp.New(idemhttp.Config{Backend: devclient.New(t), Consumer: "orders", Principal: idemhttp.CookiePrincipal("sid")}))
