@@ -15,7 +15,7 @@ from functools import cached_property
 from http.client import HTTPConnection
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 TIMEOUT = 120.0
 CREATED = datetime.now(UTC)
@@ -24,10 +24,8 @@ BODY = '{"amount": 1990, "currency": "EUR"}'
 # Settings for your own Warifu installation must not apply here.
 ENV = {k: v for k, v in os.environ.items() if not k.startswith("WARIFU_")} | {"no_proxy": "127.0.0.1"}
 
-T = TypeVar("T")
 
-
-def until(what: str, poll: Callable[[], T | None]) -> T:
+def until[T](what: str, poll: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + TIMEOUT
     while not (result := poll()):
         if time.monotonic() > deadline:

@@ -189,6 +189,18 @@ def test_decorator_takes_the_id_from_any_form_of_call(backend, other, event):
     pytest.raises(LookupError, warifu.current_grant)
 
 
+def test_decorator_accepts_annotations_that_are_not_yet_defined(backend, server, event):
+    with warifu.Client(server.url, api_key=server.key, timeout=30) as client:
+
+        @client.once("orders", event_id="order_id")
+        def charge(order_id: OrderId) -> str:
+            return "paid"
+
+        class OrderId(str): ...
+
+        assert charge(OrderId(event.id)) == "paid"
+
+
 def test_async_decorator_replays(backend, server, event):
     client, runs = warifu.AsyncClient(server.url, api_key=server.key, timeout=30), []
 

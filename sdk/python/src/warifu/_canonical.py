@@ -4,14 +4,14 @@ import json
 import math
 import re
 from collections.abc import Iterator
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import rfc8785
 
 from warifu._errors import WarifuError
 
 Code = Literal["SYNTAX", "UTF8", "SURROGATE", "DUPLICATE_KEY", "INTEGER", "RANGE", "DEPTH", "MISSING", "INTO_ARRAY"]
-Json: TypeAlias = dict[str, "Json"] | list["Json"] | str | bytes  # bytes hold a number or a literal as written
+type Json = dict[str, Json] | list[Json] | str | bytes  # bytes hold a number or a literal as written
 
 _DEPTH_MAX = 128
 _TOKEN = re.compile(

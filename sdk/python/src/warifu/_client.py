@@ -9,16 +9,14 @@ from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing
 from functools import wraps
 from pathlib import Path
-from typing import ClassVar, ParamSpec, Unpack, cast
+from typing import ClassVar, Unpack, cast
 
 from warifu._delivery import Delivery, Options
 from warifu._engine import Engine
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import HttpTransport
 from warifu._lease import Grant
-from warifu._result import Result, T
-
-P = ParamSpec("P")
+from warifu._result import Result
 
 _LOOKUP_TIMEOUT = 60
 
@@ -50,7 +48,7 @@ class BaseClient:
 class Client(BaseClient, AbstractContextManager["Client"]):
     """Deduplicates events. Share one client among your threads. It keeps working in a forked child."""
 
-    def do(self, event: Event, handler: Callable[[Grant], T], **options: Unpack[Options]) -> Result[T]:
+    def do[T](self, event: Event, handler: Callable[[Grant], T], **options: Unpack[Options]) -> Result[T]:
         """Runs the handler unless the event is completed, and stores its value for duplicates.
 
         The client renews the lease meanwhile. A handler can raise `Reject` or `Retryable`. After any other
@@ -65,7 +63,7 @@ class Client(BaseClient, AbstractContextManager["Client"]):
                 step = delivery.confirm()
             return _unless_rejected(step)
 
-    def once(
+    def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
     ) -> Callable[[Callable[P, T]], Callable[P, T]]:
         """Decorates a function so that it runs once for each event ID, and returns the stored value after that.
@@ -100,7 +98,7 @@ class Client(BaseClient, AbstractContextManager["Client"]):
 class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
     """`Client` for asyncio. Requests and renewals run on threads, so a blocked event loop costs no lease."""
 
-    async def do(self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
+    async def do[T](self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
         """Like `Client.do`. It cancels a handler whose lease is lost, and then raises LEASE_LOST.
 
         Cancelling this call releases a grant whose handler has not started, and does not stop a completion.
@@ -125,7 +123,7 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
         finally:  # after a cancellation, the last step's thread may still be waiting for the server
             last.add_done_callback(lambda _: delivery.close())
 
-    def once(
+    def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[object, object, T]]]:
         """Like `Client.once`, for an async function."""
@@ -150,7 +148,7 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
         await self.close()
 
 
-def _unless_rejected(result: Result[T]) -> Result[T]:
+def _unless_rejected[T](result: Result[T]) -> Result[T]:
     if result.stored.outcome == "REJECTED":
         _ = result.value  # raises RejectedError
     return result

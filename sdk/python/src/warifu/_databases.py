@@ -34,7 +34,7 @@ def savepoint(database: object) -> AbstractContextManager[Query]:
 
 
 @contextmanager
-def _psycopg(connection: "psycopg.Connection[object]") -> Iterator[Query]:
+def _psycopg(connection: psycopg.Connection[object]) -> Iterator[Query]:
     from psycopg import pq, rows
 
     if not connection.autocommit and connection.info.transaction_status == pq.TransactionStatus.IDLE:
@@ -44,7 +44,7 @@ def _psycopg(connection: "psycopg.Connection[object]") -> Iterator[Query]:
 
 
 @contextmanager
-def _sqlalchemy(database: "Connection | Session") -> Iterator[Query]:
+def _sqlalchemy(database: Connection | Session) -> Iterator[Query]:
     from sqlalchemy import Connection, event, text
 
     def refuse_commit(_: object) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Generic, Literal, TypedDict
+from typing import Literal, TypedDict
 
 from warifu import _result, _wire
 from warifu._backlog import Report, ReportKind
@@ -16,7 +16,7 @@ from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import Event
 from warifu._http import deadline
 from warifu._lease import Grant, Lease, running
-from warifu._result import JSON, Codec, Result, Stored, T
+from warifu._result import JSON, Codec, Result, Stored
 
 _CLAIM_TRIES = 3
 _DECISIONS = {
@@ -51,7 +51,7 @@ class Options(TypedDict, total=False):
     recovery: Recovery | None
 
 
-class Delivery(Generic[T]):
+class Delivery[T]:
     """Only `claim` and `confirm` block. Call `close` after the last step, whatever happened."""
 
     def __init__(self, engine: Engine, event: Event, options: Options) -> None:

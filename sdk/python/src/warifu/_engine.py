@@ -16,7 +16,7 @@ from warifu._scheduler import Scheduler
 _THREADS_MAX = 64
 _KNOWN_MAX = 65_536
 _POLICY_KEPT = 30
-_open: dict["Engine", int] = {}  # with its process, because a child inherits this
+_open: dict[Engine, int] = {}  # with its process, because a child inherits this
 
 
 class Engine:

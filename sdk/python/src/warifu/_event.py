@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -46,7 +47,7 @@ Digests = Callable[..., Sequence[Digest]]
 
 
 def event_reader(call: Callable[..., object], consumer: str, event_id: EventId, digests: Digests | None) -> Callable[..., Event]:
-    signature = inspect.signature(call)
+    signature = inspect.signature(call, annotation_format=Format.FORWARDREF)  # an annotation may name an undefined type
     if isinstance(event_id, str) and event_id not in signature.parameters:
         raise TypeError(f"event_id must be a function, or name a parameter of {signature}; it is {event_id!r}")
 

@@ -77,7 +77,7 @@ class HttpTransport:
             raise error from cause
         try:
             reply = Message(response.json())
-        except (ValueError, WarifuError):
+        except ValueError, WarifuError:
             reply = Message({})
         if response.status == 200:
             return reply

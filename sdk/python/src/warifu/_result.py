@@ -7,11 +7,10 @@ import random
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
 from contextlib import AsyncContextDecorator, ContextDecorator
 from dataclasses import dataclass, field
-from typing import Generic, Literal, TypeVar, cast
+from typing import Literal, cast
 
 from warifu._errors import RejectedError, WarifuError
 
-T = TypeVar("T")
 Outcome = Literal["SUCCEEDED", "REJECTED"]
 
 JSON_TYPE = "application/json"
@@ -44,7 +43,7 @@ class Stored:
 
 
 @dataclass(frozen=True)
-class Result(Generic[T]):
+class Result[T]:
     """A completed event. Acknowledge its message."""
 
     stored: Stored
@@ -64,12 +63,12 @@ class Result(Generic[T]):
         raise RejectedError(reason)
 
 
-def fresh(outcome: Outcome, value: object, codec: Codec, *, unprotected: bool = False) -> Result[T]:
+def fresh[T](outcome: Outcome, value: object, codec: Codec, *, unprotected: bool = False) -> Result[T]:
     check_finished(value)
     return Result(_encode(outcome, value, codec if outcome == "SUCCEEDED" else JSON), lambda: value, False, unprotected)
 
 
-def replayed(stored: Stored, codec: Codec) -> Result[T]:
+def replayed[T](stored: Stored, codec: Codec) -> Result[T]:
     return Result(stored, lambda: _decode(stored, codec if stored.outcome == "SUCCEEDED" else JSON), replayed=True)
 
 
@@ -111,7 +110,7 @@ class Disposition:
     delay: float = 0  # for NACK and PARK, the seconds until the redelivery
 
 
-def disposition(end: Result[T] | BaseException) -> Disposition:
+def disposition[T](end: Result[T] | BaseException) -> Disposition:
     """Returns what to do with a message, given what `do` returned or raised. The rules are those of the other SDKs."""
     if isinstance(end, Result) or (isinstance(end, WarifuError) and end.accepted):
         return Disposition("ACK")

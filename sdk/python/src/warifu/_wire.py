@@ -7,7 +7,7 @@ from typing import Protocol, cast
 
 from warifu._errors import ErrorKind, WarifuError
 from warifu._event import Event
-from warifu._result import Outcome, Stored, T
+from warifu._result import Outcome, Stored
 
 Body = dict[str, object]
 
@@ -35,16 +35,16 @@ class Message:
             raise malformed("body")
         self.fields: Mapping[str, object] = fields
 
-    def get(self, name: str, zero: T) -> T:
+    def get[T](self, name: str, zero: T) -> T:
         value = self.fields.get(name, zero)
         if not isinstance(value, type(zero)):
             raise malformed(name)
         return value
 
-    def child(self, name: str) -> "Message":
+    def child(self, name: str) -> Message:
         return Message(self.fields.get(name, {}))
 
-    def children(self, name: str) -> list["Message"]:
+    def children(self, name: str) -> list[Message]:
         return [Message(child) for child in self.get(name, list[object]())]
 
     def enum(self, name: str, prefix: str) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar
 from functools import partial, partialmethod
-from typing import NoReturn, TypeAlias
+from typing import NoReturn
 
 import celery
 from celery import exceptions, signals
@@ -25,7 +25,7 @@ from warifu._errors import Reject, RejectedError, Retryable, WarifuError
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import deadline
 from warifu._lease import running
-from warifu._result import Codec, T, check_finished, disposition, log
+from warifu._result import Codec, check_finished, disposition, log
 
 __all__ = ["WarifuTask"]
 
@@ -35,7 +35,7 @@ _MAPS = ("celery.map", "celery.starmap")  # they only call their items, so their
 _WAIT_HEADER = "warifu_wait"
 _retrying: ContextVar[object] = ContextVar("warifu_retrying")
 _worker: dict[str, float] = {}
-_Message: TypeAlias = "celery.Task[..., object] | None"  # the task whose message can wait in the broker, if any
+type _Message = celery.Task[..., object] | None  # the task whose message can wait in the broker, if any
 
 # A pool process ends with os._exit, which skips the exit handlers.
 signals.worker_process_shutdown.connect(lambda **_: close_all(), weak=False)
@@ -70,7 +70,7 @@ class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot su
         _retrying.set(self)
         return super().retry(*args, **options)  # type: ignore[misc]
 
-    def on_replace(self, sig: Signature[T]) -> object:  # type: ignore[override]  # the stubs lack its value
+    def on_replace[T](self, sig: Signature[T]) -> object:  # type: ignore[override]  # the stubs lack its value
         self.request.update(warifu_replaced={"id": self.request.id, "root": self.request.root_id, "depth": self._depth()})
         return super().on_replace(sig)
 

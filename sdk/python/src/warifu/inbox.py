@@ -11,7 +11,7 @@ from warifu import _result
 from warifu._databases import Query, savepoint
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import NAME, Event, same_content
-from warifu._result import JSON, Codec, Result, Stored, T
+from warifu._result import JSON, Codec, Result, Stored
 
 __all__ = ["Inbox"]
 
@@ -55,7 +55,7 @@ class Inbox:
         if self.tenant and not NAME.fullmatch(self.tenant):
             raise ValueError("tenant must be 1-128 characters of [A-Za-z0-9._/-]")
 
-    def apply(self, database: object, event: Event, handler: Callable[[], T], *, codec: Codec = JSON) -> Result[T]:
+    def apply[T](self, database: object, event: Event, handler: Callable[[], T], *, codec: Codec = JSON) -> Result[T]:
         """Runs the handler if the event is new, and records it. Commit, and only then acknowledge the message.
 
         An exception undoes the handler's writes. So does `Reject`, whose result is returned so that you commit it.
@@ -96,7 +96,7 @@ class Inbox:
             _check_age(event.time.timestamp(), float(str(rows[0][0])), time.time(), self._retention + _SWEEP_GRACE)
         return bool(rows)
 
-    def _complete(self, query: Query, key: bytes, result: Result[T]) -> Result[T]:
+    def _complete[T](self, query: Query, key: bytes, result: Result[T]) -> Result[T]:
         stored, omit = result.stored, len(result.stored.body) > self.body_max
         values = {"outcome": "1" if stored.outcome == "SUCCEEDED" else "2", "omitted": "1" if omit else "0"}
         values |= {"type": stored.content_type, "metadata": json.dumps(stored.metadata) if stored.metadata else ""}
@@ -105,7 +105,7 @@ class Inbox:
         return result
 
 
-def _end(handler: Callable[[], T], rejection: Reject | None, codec: Codec) -> Result[T]:
+def _end[T](handler: Callable[[], T], rejection: Reject | None, codec: Codec) -> Result[T]:
     if rejection:
         return _result.fresh("REJECTED", rejection.value, codec)
     try:
