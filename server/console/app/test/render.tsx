@@ -24,7 +24,7 @@ export const ownerSession: Session = {
 
 /** Renders a view for a signed-in session, against a fake server that consists of `routes`. */
 export function renderWithServer(
-  view: ReactNode, routes: (router: ConnectRouter) => void, session: Session = ownerSession,
+  view: ReactNode, routes: (router: ConnectRouter) => void, session = ownerSession,
 ): RenderResult {
   const [client, transport] = [newQueryClient(), createRouterTransport(routes)];
   return render(view, {

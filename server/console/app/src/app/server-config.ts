@@ -3,12 +3,12 @@ function meta(name: string): string {
 }
 
 /** The console's URL path, with a trailing slash. The server fills in the meta tags of index.html. */
-export const basePath: string = meta("warifu-base").startsWith("/") ? meta("warifu-base") : "/";
+export const basePath = meta("warifu-base").startsWith("/") ? meta("warifu-base") : "/";
 
 /** The base URL of the public API, which is the console's URL without "/console/". */
-export const apiUrl: string = window.location.origin + basePath.replace(/\/(console\/)?$/, "");
+export const apiUrl = window.location.origin + basePath.replace(/\/(console\/)?$/, "");
 
 /** The content security policy's nonce for style elements created at runtime. */
-export const nonce: string = meta("csp-nonce");
+export const nonce = meta("csp-nonce");
 
-export const ssoEnabled: boolean = meta("warifu-sign-on") === "true";
+export const ssoEnabled = meta("warifu-sign-on") === "true";

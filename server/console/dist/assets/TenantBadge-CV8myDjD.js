@@ -1,1 +1,0 @@
-import{$n as e,In as t,s as n,tn as r}from"./index-IRKR1Pjy.js";e();var i=t(),a={[n.ACTIVE]:[`Active`,`green`],[n.SUSPENDED]:[`Suspended`,`yellow`],[n.DELETING]:[`Deleting`,`red`],[n.DELETED]:[`Deleted`,`gray`]};function o({state:e}){let[t,n]=a[e]??[`Unknown`,`gray`];return(0,i.jsx)(r,{variant:`light`,color:n,children:t})}export{o as t};

@@ -1,1 +1,0 @@
-import{$n as e,or as t}from"./index-IRKR1Pjy.js";var n=t(e(),1);function r(e){let[t,r]=(0,n.useState)({applied:e,typed:e});return t.applied!==e&&r({applied:e,typed:e}),[t.typed,t=>r({applied:e,typed:t})]}export{r as t};
