@@ -29,8 +29,8 @@ export GOFLAGS += $(if $(findstring -toolexec=env,$(GOFLAGS)),,$(BUILD_FLAGS))
 # The race runtime otherwise sleeps for a second whenever a process exits.
 export GORACE := atexit_sleep_ms=0
 
-# conda-forge has builds of these versions: see .ci/tool.
-GOLANGCI_VERSION := 2.12.2
+# .ci/tool takes conda-forge's build of a version if there is one. The linter must be built with the project's Go.
+GOLANGCI_VERSION := 2.16.0
 GORELEASER_VERSION := 2.11.2
 CYCLONEDX_VERSION := 1.10.0
 ACTIONLINT_VERSION := 1.7.12
@@ -259,13 +259,13 @@ broker-subset: test-binary ts-build
 broker-bench: brokers ## measure each Go adapter's speed and memory with and without deduplication (needs an idle machine)
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -run '^$$' -bench . -benchtime 1x -timeout 30m $(ARGS)
 
-OTHER_CLIENTS := $(foreach versions,oldest newest,$(TS)/test/consumer/clients/$(versions)/node_modules/.package-lock.json)
-$(OTHER_CLIENTS): %/node_modules/.package-lock.json: %/package-lock.json
+OLDEST_CLIENTS := $(TS)/test/consumer/clients/oldest/node_modules/.package-lock.json
+$(OLDEST_CLIENTS): %/node_modules/.package-lock.json: %/package-lock.json
 	@cd $* && $(NPM) ci $(NPM_FLAGS)
 
-brokers: test-binary $(OTHER_CLIENTS)
+brokers: test-binary $(OLDEST_CLIENTS)
 	@.ci/install postgres javac
-	@.ci/brokers kafka artemis nats rabbitmq moto redis redis8 node22
+	@.ci/brokers kafka artemis nats rabbitmq moto redis redis8
 
 .PHONY: examples
 examples: ts-build $(TS_READY) ## run each example from a copy outside the checkout

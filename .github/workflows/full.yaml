@@ -16,7 +16,7 @@ jobs:
     # The checks need root and Debian's packages. --init reaps the orphans of killed servers.
     # PostgreSQL and Chromium need the shared memory, and buildah mounts file systems.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=2g --privileged
     env:
       KEEP_GOING: "1"
@@ -29,7 +29,14 @@ jobs:
         run: git config --system --add safe.directory '*'
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       # For the linters, the brokers, Helm, Kubernetes and the Terraform providers.
       - uses: mamba-org/setup-micromamba@v3
         with:

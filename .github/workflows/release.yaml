@@ -41,12 +41,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false # a release reuses nothing that other runs built
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - run: make release
         env:
           GITHUB_TOKEN: ${{ github.token }}
@@ -65,7 +65,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
       - run: .ci/install buildah

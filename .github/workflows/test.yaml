@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # The checks need Debian's packages. --init reaps the orphans of killed servers.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=2g # for PostgreSQL
     steps:
       - uses: actions/checkout@v6
@@ -29,7 +29,10 @@ jobs:
         run: git config --system --add safe.directory '*'
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       # For the linters.
       - uses: mamba-org/setup-micromamba@v3
         with:

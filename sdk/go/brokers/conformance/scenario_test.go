@@ -108,7 +108,7 @@ func (s *scenario) startWorker(crash string) *subprocess.Process {
 	if s.typescript {
 		args, env = must(typeScriptWorker())(s.t), append(env, "NODE_EXTRA_CA_CERTS=") // parsing them takes longer than starting Node
 		if versions := cmp.Or(s.clients, os.Getenv(clientsEnv)); versions != "" {
-			args, env = workerWithClients(versions), append(env, clientsEnv+"="+versions)
+			args, env = workerWithClients(), append(env, clientsEnv+"="+versions)
 		}
 	}
 	w := subprocess.MustStart(s.t, command(env, args...))
