@@ -7,7 +7,7 @@ import java.sql.*;
 import java.util.HexFormat;
 import javax.sql.DataSource;
 
-/** Warifu's inbox on PostgreSQL, for Java 17 or later. See docs/build/sql-inbox.md. */
+/** Warifu's inbox on PostgreSQL, for Java 25 or later. See docs/build/sql-inbox.md. */
 public final class Inbox {
   public interface Effect { void run(Connection tx) throws Exception; }
   /** The event ID is recorded with other content. Dead-letter the message. */
