@@ -31,7 +31,7 @@ export interface Commit {
 interface Joined {
   readonly memberId: string | null;
   readonly generationId: number;
-  readonly protocolName: string | null;
+  readonly protocolName: string | null | undefined;
   readonly members: readonly { readonly memberId: string; readonly metadata: Buffer | null }[];
 }
 

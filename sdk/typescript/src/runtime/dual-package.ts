@@ -10,6 +10,7 @@ export function brand(type: { readonly prototype: object }, name: string): void 
   Object.defineProperty(type.prototype, mark, { value: true });
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
+      // `Object` wraps a primitive, so its result is always an object.
       return this === type ? mark in (Object(value) as object) : Function.prototype[Symbol.hasInstance].call(this, value);
     },
   });
