@@ -63,7 +63,7 @@ type flagSpec struct {
 }
 
 var (
-	flagLine    = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)(?: (\S+))?  `)
+	flagLine    = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)(?:\[=true\|false\])?(?: (\S+))?  `)
 	commandLine = regexp.MustCompile(`(?m)^  (?:warifu )?([a-z][\w-]*) `)
 	usageLine   = regexp.MustCompile(`^Usage:\n  (?:[a-z][\w-]* )*?([a-z][\w-]*)(?: [^a-z]|\n|$)`)
 )
