@@ -69,15 +69,14 @@ export default defineConfig({
   plugins: [dropEmptyImports, dropEmptyTypeImports],
   failOnWarn: true,
   checks: { pluginTimings: false },
-  outputOptions: {
-    codeSplitting: {
-      groups: [
-        // The bundler's runtime helpers could otherwise land in a Node-only chunk, which the client would load in a browser.
-        { name: "runtime", test: /rolldown\/runtime/ },
-        // The descriptors load protobuf-es, so they must not share a chunk with the client's code. See `dropEmptyImports`.
-        { name: "descriptors_pb", test: /_pb\.ts$/ },
-      ],
-    },
+  inputOptions: {
+    // Merging chunks would put the descriptors, and so protobuf-es, into the chunks that every client loads.
+    experimental: { chunkOptimization: false },
+    // An application's bundle is smaller with the constants inlined.
+    optimization: { inlineConst: { mode: "all" } },
   },
+  // Give the bundler's runtime helpers a separate chunk. They could otherwise land in a Node-only chunk, which the
+  // client would then load in a browser.
+  outputOptions: { codeSplitting: { groups: [{ name: "runtime", test: /rolldown\/runtime/ }] } },
   logLevel: "warn",
 });

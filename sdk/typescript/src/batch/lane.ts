@@ -35,11 +35,13 @@ export class SharedLane {
   readonly #members: LaneMember[] = [];
   #state: "idle" | "gathering" | "sending" = "idle";
   #stopHold: (() => void) | undefined;
+  readonly #transport: Pairing;
+  readonly #background: (work: Promise<void>) => void;
 
-  constructor(
-    private readonly transport: Pairing,
-    private readonly background: (work: Promise<void>) => void,
-  ) {}
+  constructor(transport: Pairing, background: (work: Promise<void>) => void) {
+    this.#transport = transport;
+    this.#background = background;
+  }
 
   join(member: LaneMember, op: "claim" | "complete"): this {
     if (op === "claim") this.#members.unshift(member);
@@ -50,13 +52,13 @@ export class SharedLane {
   /** Call it after queuing a call. If it returns false, the batcher must send the call itself. */
   accept(): boolean {
     if (!this.#suits()) return false;
-    if (this.#state === "idle") this.background(this.#run());
+    if (this.#state === "idle") this.#background(this.#run());
     else if (this.#state === "sending") this.#stopHold ??= after(holdMaxMs, () => this.#release());
     return true;
   }
 
   #suits(): boolean {
-    return this.transport.pairs && this.#members.reduce((calls, member) => calls + member.inFlight, this.#queued()) <= callsMax;
+    return this.#transport.pairs && this.#members.reduce((calls, member) => calls + member.inFlight, this.#queued()) <= callsMax;
   }
 
   #queued(): number {
@@ -78,7 +80,7 @@ export class SharedLane {
       const sent = this.#queued();
       if (sent === 0 || !this.#suits()) break;
       this.#state = "sending";
-      const batches = this.transport.pair(() => this.#members.map((member) => member.sendQueued()));
+      const batches = this.#transport.pair(() => this.#members.map((member) => member.sendQueued()));
       if (this.#queued() > 0) this.#release(); // they did not fit
       for (const batch of batches) if (batch !== undefined) await batch;
       expected = sent + this.#queued();

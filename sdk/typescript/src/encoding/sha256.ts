@@ -51,58 +51,58 @@ export function createSha256(): Hash {
 }
 
 export class Sha256 implements Hash {
-  private readonly state = Int32Array.from(initial);
-  private readonly words = new Int32Array(64);
-  private readonly block = new Uint8Array(blockBytes);
-  private readonly view = new DataView(this.block.buffer);
-  private filled = 0;
-  private total = 0;
+  readonly #state = Int32Array.from(initial);
+  readonly #words = new Int32Array(64);
+  readonly #block = new Uint8Array(blockBytes);
+  readonly #view = new DataView(this.#block.buffer);
+  #filled = 0;
+  #total = 0;
 
   update(bytes: Uint8Array): void {
-    this.total += bytes.length;
+    this.#total += bytes.length;
     for (let at = 0; at < bytes.length; ) {
-      const part = bytes.subarray(at, at + blockBytes - this.filled);
-      this.block.set(part, this.filled);
+      const part = bytes.subarray(at, at + blockBytes - this.#filled);
+      this.#block.set(part, this.#filled);
       at += part.length;
-      this.filled += part.length;
-      if (this.filled === blockBytes) this.compress();
+      this.#filled += part.length;
+      if (this.#filled === blockBytes) this.#compress();
     }
   }
 
   end(): string {
-    const bits = this.total * 8;
+    const bits = this.#total * 8;
     this.update(Uint8Array.of(0x80));
     const lengthAt = blockBytes - 8;
-    if (this.filled > lengthAt) this.update(new Uint8Array(blockBytes - this.filled));
-    this.block.fill(0, this.filled);
-    this.view.setUint32(lengthAt, Math.floor(bits / 2 ** 32));
-    this.view.setUint32(lengthAt + 4, bits >>> 0);
-    this.compress();
-    this.state.forEach((word, i) => {
-      this.view.setInt32(i * 4, word);
+    if (this.#filled > lengthAt) this.update(new Uint8Array(blockBytes - this.#filled));
+    this.#block.fill(0, this.#filled);
+    this.#view.setUint32(lengthAt, Math.floor(bits / 2 ** 32));
+    this.#view.setUint32(lengthAt + 4, bits >>> 0);
+    this.#compress();
+    this.#state.forEach((word, i) => {
+      this.#view.setInt32(i * 4, word);
     });
-    return hex(this.block.subarray(0, 32));
+    return hex(this.#block.subarray(0, 32));
   }
 
-  private compress(): void {
-    const w = this.words;
+  #compress(): void {
+    const w = this.#words;
     const at = (i: number): number => w[i] ?? 0;
-    for (let i = 0; i < 16; i++) w[i] = this.view.getInt32(i * 4);
+    for (let i = 0; i < 16; i++) w[i] = this.#view.getInt32(i * 4);
     for (let i = 16; i < 64; i++) {
       const a = at(i - 15);
       const b = at(i - 2);
       w[i] = (at(i - 16) + at(i - 7) + (rot(a, 7) ^ rot(a, 18) ^ (a >>> 3)) + (rot(b, 17) ^ rot(b, 19) ^ (b >>> 10))) | 0;
     }
-    let [a = 0, b = 0, c = 0, d = 0, e = 0, f = 0, g = 0, h = 0] = this.state;
+    let [a = 0, b = 0, c = 0, d = 0, e = 0, f = 0, g = 0, h = 0] = this.#state;
     for (let i = 0; i < 64; i++) {
       const t1 = (h + (rot(e, 6) ^ rot(e, 11) ^ rot(e, 25)) + ((e & f) ^ (~e & g)) + (constants[i] ?? 0) + at(i)) | 0;
       const t2 = ((rot(a, 2) ^ rot(a, 13) ^ rot(a, 22)) + ((a & b) ^ (a & c) ^ (b & c))) | 0;
       [h, g, f, e, d, c, b, a] = [g, f, e, (d + t1) | 0, c, b, a, (t1 + t2) | 0];
     }
     [a, b, c, d, e, f, g, h].forEach((word, i) => {
-      this.state[i] = ((this.state[i] ?? 0) + word) | 0;
+      this.#state[i] = ((this.#state[i] ?? 0) + word) | 0;
     });
-    this.filled = 0;
+    this.#filled = 0;
   }
 }
 

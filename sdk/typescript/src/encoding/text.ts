@@ -23,9 +23,7 @@ export function utf8LengthBound(text: string): number {
 
 /** Reports whether the string has no lone surrogates, and so can be encoded as UTF-8. */
 export function wellFormed(text: string): boolean {
-  // Prefer the native method, which answers without a scan for strings that the engine stores as Latin-1.
-  const { isWellFormed } = text as { isWellFormed?: () => boolean }; // not in the ES2022 types
-  return isWellFormed?.call(text) ?? !/\p{Surrogate}/u.test(text);
+  return (text as string & { isWellFormed(): boolean }).isWellFormed(); // not in the ES2022 types
 }
 
 /** Decodes a stored body as UTF-8. Throws a TypeError if it is not valid UTF-8. */
