@@ -22,7 +22,7 @@ func TestKafkaReadsEveryCodecOfTheJavaProducer(t *testing.T) {
 	t.Parallel()
 	var scenes []*scenario
 	var input strings.Builder
-	for _, clients := range []string{"go", "", "newest"} {
+	for _, clients := range []string{"go", "", "oldest"} {
 		s := newScenario(t, target{adapter: "kafka", typescript: clients != "go"}, queueOptions{})
 		s.clients, scenes = clients, append(scenes, s)
 		for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {

@@ -6,7 +6,8 @@ import { registerHooks } from "node:module";
 const manifest = new URL(`${process.env.WARIFU_TEST_CLIENTS}/package.json`, import.meta.url);
 const { dependencies } = JSON.parse(readFileSync(manifest, "utf8"));
 
+const isReplaced = (specifier) => Object.keys(dependencies).some((name) => `${specifier}/`.startsWith(`${name}/`));
+
 registerHooks({
-  resolve: (specifier, context, next) =>
-    next(specifier, Object.hasOwn(dependencies, specifier) ? { ...context, parentURL: manifest.href } : context),
+  resolve: (specifier, context, next) => next(specifier, isReplaced(specifier) ? { ...context, parentURL: manifest.href } : context),
 });
