@@ -9,5 +9,6 @@ const { dependencies } = JSON.parse(readFileSync(manifest, "utf8"));
 const isReplaced = (specifier) => Object.keys(dependencies).some((name) => `${specifier}/`.startsWith(`${name}/`));
 
 registerHooks({
-  resolve: (specifier, context, next) => next(specifier, isReplaced(specifier) ? { ...context, parentURL: manifest.href } : context),
+  resolve: (specifier, context, next) =>
+    next(specifier, isReplaced(specifier) ? { ...context, parentURL: manifest.href } : context),
 });
