@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connectinprocess"
 	"connectrpc.com/connect/v2/connectproto"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
@@ -27,6 +26,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/inprocess"
 	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
@@ -214,7 +214,7 @@ func (r *testServer) adminClient(key string) warifuv1connect.ClaimAdminServiceCl
 }
 
 func (r *testServer) connectClient(key string) *connect.Client {
-	return connect.NewClient(connectinprocess.New(r.server.Connect()), bearer(r.keys[key]))
+	return connect.NewClient(inprocess.New(r.server.Connect()), bearer(r.keys[key]))
 }
 
 func bearer(credential string) connect.ClientInterceptor {

@@ -76,8 +76,7 @@ func TestUnreadableStoredResultIsAckedWithoutRunningAgain(t *testing.T) {
 				if _, err := c.Claim(t.Context(), event("e")); err != nil {
 					t.Fatal(err)
 				}
-				rec := f.record("e")
-				rec.state, rec.completion = warifuv1.State_STATE_COMPLETED, done
+				f.editRecord("e", func(r *fakeRecord) { r.state, r.completion = warifuv1.State_STATE_COMPLETED, done })
 				v, r, err := DoJSON(t.Context(), c, event("e"), jsonMustNotRun[receipt](t))
 				lost, ok := errors.AsType[*ResultError](err)
 				if !ok || !errors.Is(err, ErrNoResult) || !r.Accepted || !r.Replayed || v.Left != 0 || lost.Stored.Omitted != r.Omitted {
@@ -173,7 +172,7 @@ func TestDoJSONReturnsAValueWithAnErrorOnlyIfTheHandlerSucceeded(t *testing.T) {
 			t.Errorf("redelivery: DoJSON = %+v, %+v, %v; want a zero value and ErrInProgress", v, r, err)
 		}
 		v, r, err = DoJSON(t.Context(), c, event("stale"), func(context.Context, Grant) (receipt, error) {
-			f.record("stale").fence++
+			f.editRecord("stale", func(r *fakeRecord) { r.fence++ })
 			return receipt{Left: 2}, nil
 		})
 		if !errors.Is(err, ErrStale) || v.Left != 2 || !r.Applied || r.Accepted {

@@ -27,14 +27,15 @@ func loseClaim(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	if _, err := c.Claim(t.Context(), event("e"), opts...); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Fatalf("Claim = %v, want ErrOutcomeUnknown", err)
 	}
-	f.afterRPC, f.record("e").hold = nil, true
+	f.afterRPC = nil
+	f.editRecord("e", func(r *fakeRecord) { r.hold = true })
 }
 
 // loseRelease has a handler of event "e" return Retryable as an outage begins.
 func loseRelease(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	t.Helper()
 	_, err := c.Do(t.Context(), event("e"), func(context.Context, Grant) (Completion, error) {
-		f.record("e").hold = true
+		f.editRecord("e", func(r *fakeRecord) { r.hold = true })
 		f.startOutage()
 		return Completion{}, Retryable(errors.New("busy"))
 	}, opts...)
@@ -79,7 +80,7 @@ func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f)
-		f.record("e").attempt = uuid.New().String() // another attempt now holds the event
+		f.editRecord("e", func(r *fakeRecord) { r.attempt = uuid.New().String() }) // another attempt now holds the event
 		for range 3 {
 			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
 				t.Fatalf("Claim = %s, %v; want InProgress", claim.Decision, err)
@@ -137,7 +138,7 @@ func TestAttemptsThatMayHaveRunAreNotReleased(t *testing.T) {
 		"another attempt": func(t *testing.T, c *Client, f *fakeServer) {
 			t.Helper()
 			loseClaim(t, c, f)
-			f.record("e").attempt = uuid.New().String()
+			f.editRecord("e", func(r *fakeRecord) { r.attempt = uuid.New().String() })
 		},
 	} {
 		// Without a release, the event stays in progress, and is in doubt once its lease has expired.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connectinprocess"
 	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -18,6 +17,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/inprocess"
 )
 
 const (
@@ -94,7 +94,7 @@ func newUnclosedClientAndFake(t *testing.T, wrap func(*fakeServer) warifuv1conne
 	f.mu.records, f.mu.rpcs, f.mu.attempts = map[string]*fakeRecord{}, map[string]int{}, map[string][]string{}
 	server := connect.NewServer()
 	warifuv1connect.RegisterClaimServiceHandler(server, wrap(f))
-	c, err := New("", append([]Option{WithTransport(connectinprocess.New(server))}, opts...)...)
+	c, err := New("", append([]Option{WithTransport(inprocess.New(server))}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,10 +108,20 @@ func (f *fakeServer) setBeforeRPC(before func(context.Context, string) error) {
 	f.beforeRPC = before
 }
 
+// record returns a copy or nil, because a background renewal can change the record at any time.
 func (f *fakeServer) record(id string) *fakeRecord {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.records[id]
+	if rec := f.mu.records[id]; rec != nil {
+		return new(*rec)
+	}
+	return nil
+}
+
+func (f *fakeServer) editRecord(id string, edit func(*fakeRecord)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	edit(f.mu.records[id])
 }
 
 func (f *fakeServer) rpcCount(method string) int {

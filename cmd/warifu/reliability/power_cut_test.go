@@ -10,10 +10,10 @@ import (
 	"uuid"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connectinprocess"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/internal/inprocess"
 	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
@@ -129,7 +129,7 @@ func bootMachine(t *testing.T, disk *crashdisk.Disk, clock *storagetest.Clock) *
 		t.Fatal(err)
 	}
 	m := &machine{disk: disk}
-	m.client = warifuv1connect.NewClaimServiceClient(connect.NewClient(connectinprocess.New(s.Connect()), authorize(key)))
+	m.client = warifuv1connect.NewClaimServiceClient(connect.NewClient(inprocess.New(s.Connect()), authorize(key)))
 	m.halt = runMachine(t, s, store)
 	return m
 }

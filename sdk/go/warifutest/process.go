@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connectinprocess"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/inprocess"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage"
@@ -100,7 +100,7 @@ func (s *Server) open() (*process, error) {
 	if err != nil {
 		return nil, errors.Join(err, p.journal.Close(), p.store.Close())
 	}
-	p.transport = connectinprocess.New(p.server.Connect())
+	p.transport = inprocess.New(p.server.Connect())
 	return p, nil
 }
 
