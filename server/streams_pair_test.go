@@ -315,17 +315,20 @@ func (p *tcpProxy) start(t *testing.T, url string) string {
 
 func (p *tcpProxy) forward(client, upstream net.Conn) {
 	defer func() { _ = upstream.Close() }()
+	carriedCall := false
 	for buffer := make([]byte, 1<<20); ; {
 		n, err := client.Read(buffer)
 		if p.cutsStreams && n > 0 && buffer[0] == finalBinary {
 			p.streamsCut.Add(1)
 			return
 		}
-		if startsPair(buffer[:n]) {
+		// A client that loses a stream's first call stays on HTTP for 30 s, so a pending cut ignores that call.
+		if startsPair(buffer[:n]) && (carriedCall || !p.cut.Load()) {
 			if p.pairs.Add(1); p.cut.CompareAndSwap(true, false) {
 				_ = client.Close()
 			}
 		}
+		carriedCall = carriedCall || n > 0 && buffer[0] == finalBinary
 		if _, writeErr := upstream.Write(buffer[:n]); err != nil || writeErr != nil {
 			return
 		}
