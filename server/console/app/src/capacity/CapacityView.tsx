@@ -127,7 +127,6 @@ function Source({ plan, uploaded, onFile }: SourceProps): ReactNode {
 warifu plan capacity --from calibrate.json --peak 20000 --retention 14d -o json > plan.json`}</Code>
         <Group>
           <FileInput
-            aria-label="Plan or measurement file (JSON)"
             placeholder="Upload plan.json"
             accept="application/json,.json"
             clearable
