@@ -37,8 +37,15 @@ const installed = "**/node_modules/**";
 
 // Timeouts only end a test that hangs. They are far above what a busy machine needs.
 const timeoutMs = soak(300_000, 1_800_000);
-// Test code runs too briefly to repay the optimizing compiler.
-const common = { testTimeout: timeoutMs, hookTimeout: timeoutMs, setupFiles: ["test/setup.ts"], execArgv: ["--no-opt"] };
+const common = {
+  testTimeout: timeoutMs,
+  hookTimeout: timeoutMs,
+  setupFiles: ["test/setup.ts"],
+  // Test code runs too briefly to repay the optimizing compiler.
+  execArgv: ["--no-opt"],
+  // The cache knows a plugin only by its name, so one project would get the imports that another one resolved.
+  fsModuleCache: false,
+};
 // These hooks download packages and build applications, while other CI steps compete for the CPU.
 const installing = { ...common, hookTimeout: 1_800_000 };
 const sharedProcess = {
