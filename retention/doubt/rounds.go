@@ -42,8 +42,8 @@ var schedules = [roundKinds]struct {
 
 // round is the progress of one kind of round. Times are store time.
 type round struct {
-	// Mark is a watermark: the last finished round began at this time, and covered expiries up to
-	// it.
+	// Mark is a watermark: the last finished round covered expiries up to it. It is when that round
+	// began, or the earliest expiry whose holder still had time to report.
 	Mark claim.Time `json:"mark_us,omitempty"`
 	// Began and Cursor describe the current round. Cursor is nil between rounds.
 	Began  claim.Time `json:"began_us,omitempty"`
@@ -64,10 +64,10 @@ func (r *round) after(k roundKind) claim.Time {
 	return max(r.Mark.Add(-schedules[k].overlap), 0)
 }
 
-// advance moves the round past a step whose claims have been marked.
-func (r *round) advance(cursor []byte, now claim.Time) {
-	if r.Cursor == nil {
-		r.Began = now
+// advance moves the round past a step, which has dealt with its leases that expired before covered.
+func (r *round) advance(cursor []byte, covered claim.Time) {
+	if r.Cursor == nil || covered < r.Began {
+		r.Began = covered
 	}
 	if r.Cursor = cursor; cursor == nil {
 		r.Mark = r.Began

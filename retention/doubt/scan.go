@@ -214,16 +214,20 @@ func (sm *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, erro
 		return 0, fmt.Errorf("find expired leases: %w", err)
 	}
 	var due []claim.Record
+	covered := found.Now
 	for i := range found.Records {
-		if shouldMark(&found.Records[i], found.Now) {
-			due = append(due, found.Records[i])
+		switch rec := &found.Records[i]; {
+		case rec.InGrace(found.Now): // the next round must read it again
+			covered = min(covered, rec.LeaseUntil)
+		case shouldMark(rec, found.Now):
+			due = append(due, *rec)
 		}
 	}
 	sm.count(func(c *Counters) { c.Looked += int64(found.Looked) })
 	if err := sm.markAndNotify(ctx, due); err != nil {
 		return 0, err
 	}
-	r.advance(found.Cursor, found.Now)
+	r.advance(found.Cursor, covered)
 	return found.Now, nil
 }
 

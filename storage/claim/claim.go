@@ -190,6 +190,9 @@ type Record struct {
 	HoldUntil  Time // upper limit for lease extensions
 	ExpiresAt  Time // exclusive: at exactly ExpiresAt the record has expired
 	EndedAt    Time // when it was completed, released, put in doubt or forgotten
+	// GraceUntil is set if the lease expired during an outage of Warifu. Until then, the event is kept
+	// for its holder to report on. Drivers do not store it: the server adds it to what it reads.
+	GraceUntil Time
 
 	Policy     Policy
 	Completion *Completion // nil unless Completed
@@ -204,10 +207,16 @@ func (r *Record) Live(now Time) bool { return r.State == InProgress && now < r.L
 // Lapsed reports whether the record is in progress and its lease has expired.
 func (r *Record) Lapsed(now Time) bool { return r.State == InProgress && now >= r.LeaseUntil }
 
+// InGrace reports whether the lease has expired, but its holder still has time to report.
+func (r *Record) InGrace(now Time) bool { return r.Lapsed(now) && now < r.GraceUntil }
+
+// forfeited reports whether the holder's lease and any grace period after it are over.
+func (r *Record) forfeited(now Time) bool { return r.Lapsed(now) && now >= r.GraceUntil }
+
 // Effective returns the state that decisions use. An expired lease under HOLD counts as InDoubt
 // even before the lease monitor, a background job, has stored that state.
 func (r *Record) Effective(now Time) State {
-	if r.Lapsed(now) && r.Policy.Hold {
+	if r.forfeited(now) && r.Policy.Hold {
 		return InDoubt
 	}
 	return r.State
@@ -220,7 +229,7 @@ func (r *Record) Expirable(now Time) bool {
 	case Completed, Released, Forgotten:
 		return true
 	case InProgress:
-		return r.Lapsed(now) && !r.EndsInDoubt()
+		return r.forfeited(now) && !r.EndsInDoubt()
 	case Absent, InDoubt:
 	}
 	return false
@@ -249,7 +258,7 @@ func (r *Record) EndsInDoubt() bool {
 }
 
 // Overdue reports whether the lease monitor should put the record in doubt.
-func (r *Record) Overdue(now Time) bool { return r.EndsInDoubt() && r.Lapsed(now) }
+func (r *Record) Overdue(now Time) bool { return r.EndsInDoubt() && r.forfeited(now) }
 
 // Owner reports whether the attempt ID and fencing token are those of the record's latest grant.
 func (r *Record) Owner(a AttemptID, f Fence) bool {

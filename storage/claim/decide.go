@@ -156,6 +156,8 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 		return swapStep(Redate, rec, nil)
 	case rec.Live(now):
 		return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
+	case rec.InGrace(now) && !own:
+		return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.GraceUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
 	case rec.Policy.Hold:
 		return decideInDoubt(rec, r, now, own)
 	case own:

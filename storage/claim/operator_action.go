@@ -38,6 +38,9 @@ func (v *Verb) Rule(rec *Record, now Time) (Ruling, Swap) {
 	if rec.Effective(now) != v.State || v.OnlyInDoubt && v.State != InDoubt || !s.guard(rec, now) {
 		return Refused, Swap{}
 	}
+	if rec.InGrace(now) && rec.Policy.Hold { // the store, which checks the state again, knows of no grace period
+		s.Expected = InDoubt
+	}
 	s.History = historyAfterVerb(rec, v, now)
 	return SwapAllowed, s
 }

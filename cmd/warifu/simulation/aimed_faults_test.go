@@ -94,7 +94,7 @@ func crashInWrite(ctx context.Context, f fault) {
 	p.writesLeft.Store(1 + f.Int64N(8))
 	select {
 	case <-p.life.Done():
-		defer f.ledger.beginFault(f.kind.name, []*host{h}, outage)()
+		defer f.ledger.beginFailure(f.kind.name, []*host{h}, outage)()
 		sleep(ctx, restartDelayMax)
 	case <-time.After(f.duration):
 		p.writesLeft.Store(0)

@@ -77,7 +77,7 @@ func (f fault) severityOf(hosts []*host) severity {
 
 // setCondition puts the hosts in a condition for the fault's duration.
 func (f fault) setCondition(ctx context.Context, hosts []*host, conditionOf func(*host) *condition) {
-	defer f.ledger.beginFault(f.kind.name, hosts, f.severityOf(hosts))()
+	defer f.ledger.beginFailure(f.kind.name, hosts, f.severityOf(hosts))()
 	defer f.network.each(func(*link) {}) // wakes stalled readers
 	for _, h := range hosts {
 		defer conditionOf(h).set()()
@@ -91,7 +91,7 @@ func (f fault) restart(ctx context.Context, hosts []*host, crash bool) {
 	if hosts[0].service == nil {
 		level = f.severityOf(hosts)
 	}
-	defer f.ledger.beginFault(f.kind.name, hosts, level)()
+	defer f.ledger.beginFailure(f.kind.name, hosts, level)()
 	var stopping []*process
 	for _, h := range hosts {
 		defer h.down.set()()
@@ -129,7 +129,7 @@ func loseBrokerCalls(ctx context.Context, f fault) {
 // impairStore is an outage even on one server, because its clients stay connected to it.
 func (f fault) impairStore(ctx context.Context, conditionOf func(*host) *condition) {
 	hosts := f.someServers()
-	defer f.ledger.beginFault(f.kind.name, hosts, outage)()
+	defer f.ledger.beginFailure(f.kind.name, hosts, outage)()
 	for _, h := range hosts {
 		defer conditionOf(h).set()()
 	}

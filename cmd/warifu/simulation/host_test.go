@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
 	"github.com/warifu/warifu/storage/storetime"
 )
@@ -48,6 +49,7 @@ type process struct {
 	disk       *crashdisk.Disk
 	listener   *listener
 	storeTime  storetime.Keeper // set before a server listens
+	store      storage.Store    // likewise, without injected faults
 	crashed    chan struct{}
 	crash      func()
 	// diskAfterCrash returns what a power failure at its first call leaves of the disk.

@@ -50,6 +50,25 @@ func (l *ledger) forcedLeaseLoss(r *run, at time.Duration) bool {
 	return l.longestOutage(r.process.host, renewals) >= leaseLeftMin-leaseMargin
 }
 
+// onlyDowntime reports whether nothing but Warifu's own downtime kept a successful run from being
+// completed by the given time. A run that went on after that downtime has also outlasted its lease.
+func (l *ledger) onlyDowntime(r *run, at time.Duration) bool {
+	if r.outcome != succeeded || l.stopped(r.process) <= at || slices.ContainsFunc(l.clockSteps, span{r.granted(), at}.overlaps) {
+		return false
+	}
+	finishedInTime := false
+	for _, f := range l.faults {
+		if !f.affects(r.process.host) || !f.overlaps(span{r.granted() - reconnectBound, at}) {
+			continue
+		}
+		if !f.downtime {
+			return false
+		}
+		finishedInTime = finishedInTime || f.from <= r.history.leaseExpiries[r.fence] && r.to <= f.to
+	}
+	return finishedInTime
+}
+
 // longestOutage returns the longest part of s in which the worker could not reach Warifu.
 func (l *ledger) longestOutage(worker *host, s span) (longest time.Duration) {
 	current := span{-never, -never}

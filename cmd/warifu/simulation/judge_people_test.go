@@ -90,6 +90,8 @@ func (l *ledger) explainDoubt(h *history, d doubt) (string, intervention) {
 		return "a fault hid a grant or lost a release, and the caller had supplied the attempt ID", justified
 	case l.hasCalmPeriod(bound, grant.holder.host, span{knownSince, min(d.at, stopped)}):
 		return "in doubt, although a running worker knew " + what, needless
+	case r != nil && l.onlyDowntime(r, d.at):
+		return "in doubt only because of Warifu's downtime", needless
 	case exit <= d.at:
 		return "a worker died while it held a grant", justified
 	}

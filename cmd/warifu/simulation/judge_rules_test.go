@@ -23,7 +23,14 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 	type change func(*ledger, *history)
 	// A survivable fault, such as one frozen server of several, excuses nothing by itself.
 	fault := func(from, to time.Duration, hosts []*host, level severity) change {
-		return func(l *ledger, _ *history) { l.faults = append(l.faults, &faultSpan{span{from, to}, hosts, level}) }
+		return func(l *ledger, _ *history) {
+			l.faults = append(l.faults, &faultSpan{span{from, to}, hosts, level, false})
+		}
+	}
+	downtime := func(from, to time.Duration) change {
+		return func(l *ledger, _ *history) {
+			l.faults = append(l.faults, &faultSpan{span{from, to}, servers, outage, true})
+		}
 	}
 	firstRunEnds := func(o outcome) change { return func(_ *ledger, h *history) { h.runs[0].outcome = o } }
 	firstWorkerExits := func(at time.Duration) change { return func(l *ledger, h *history) { l.exits[h.runs[0].process] = at } }
@@ -118,6 +125,10 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 		"crash before the completion":                    {"", []change{firstWorkerExits(111 * s)}},
 		"crash long after the run":                       {noRepeat, []change{firstWorkerExits(190 * s)}},
 		"outage until the takeover":                      {"", []change{fault(105*s, 195*s, servers, outage)}},
+		"downtime until the takeover":                    {noRepeat, []change{downtime(105*s, 195*s)}},
+		"downtime that cancelled the handler":            {"", []change{firstRunEnds(interrupted), downtime(105*s, 195*s)}},
+		"downtime and a network outage":                  {"", []change{downtime(105*s, 150*s), fault(150*s, 195*s, servers, outage)}},
+		"doubt during downtime":                          {unattended, []change{inDoubt, downtime(105*s, 290*s)}},
 		"outage that ended in time":                      {noRepeat, []change{fault(105*s, 150*s, servers, outage)}},
 		"outage of another worker":                       {noRepeat, []change{fault(105*s, 195*s, otherWorker, outage)}},
 		"outage after the completion":                    {noRepeat, []change{completed, fault(105*s, 195*s, servers, outage)}},

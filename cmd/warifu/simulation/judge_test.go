@@ -165,6 +165,8 @@ func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowe
 		return "the first run finished, and its worker had time to complete it", false
 	case stopped <= at && (r.outcome != interrupted || stopped <= r.to):
 		return "the worker stopped before the completion", true
+	case l.onlyDowntime(r, at):
+		return "the first run finished, and only Warifu's downtime kept it from being completed", false
 	case l.forcedLeaseLoss(r, at):
 		return "the lease expired during an outage, pause or clock step", true
 	}

@@ -58,6 +58,7 @@ type faultSpan struct {
 	span
 	hosts    []*host
 	severity severity
+	downtime bool // the servers or their store failed, and not a worker, the network or a clock
 }
 
 // policySpan lasts from the operator's request until a later one is confirmed.
@@ -345,8 +346,17 @@ func (l *ledger) policySent(s *service, p policy) (confirm func()) {
 }
 
 func (l *ledger) beginFault(name string, hosts []*host, s severity) (end func()) {
-	f := &faultSpan{span{l.now(), never}, hosts, s}
-	for _, h := range hosts {
+	return l.addFault(name, &faultSpan{hosts: hosts, severity: s})
+}
+
+// beginFailure is beginFault for hosts that stop working. If they are servers, that is Warifu's downtime.
+func (l *ledger) beginFailure(name string, hosts []*host, s severity) (end func()) {
+	return l.addFault(name, &faultSpan{hosts: hosts, severity: s, downtime: hosts[0].service == nil})
+}
+
+func (l *ledger) addFault(name string, f *faultSpan) (end func()) {
+	f.span = span{l.now(), never}
+	for _, h := range f.hosts {
 		name += " " + h.name
 	}
 	l.locked(func() {

@@ -58,7 +58,7 @@ func runServer(p *process) (err error) {
 		}
 		defer func() { err = errors.Join(err, store.Close()) }()
 	}
-	p.storeTime = store.Time
+	p.storeTime, p.store = store.Time, store.Store
 	sim.operator.bootstrap(p.life, store.Registry)
 	store.Store = storagetest.NewFaulty(tracedStore{store.Store, p}, p.storeFault)
 	store.Registry = faultyRegistry{store.Registry, p}
@@ -141,6 +141,13 @@ func (r faultyRegistry) Apply(ctx context.Context, c registry.Change) (registry.
 		return registry.Applied{}, storage.ErrUnavailable
 	}
 	return r.Registry.Apply(ctx, c)
+}
+
+func (r faultyRegistry) PutNote(ctx context.Context, name string, doc []byte, ttl time.Duration) error {
+	if r.down() {
+		return storage.ErrUnavailable
+	}
+	return r.Registry.PutNote(ctx, name, doc, ttl)
 }
 
 // tracedStore reports records to the ledger, which otherwise misses grants whose response was lost.

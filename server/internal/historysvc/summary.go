@@ -27,6 +27,9 @@ func (e *event) stateSentence(t *claim.Timeline) string {
 		if r.Live(e.now) {
 			return fmt.Sprintf("Attempt %d is running.", r.Attempt)
 		}
+		if r.InGrace(e.now) {
+			return fmt.Sprintf("The lease of attempt %d expired during or just after an outage of Warifu. Its worker still has time to report.", r.Attempt)
+		}
 		if r.AtCap() {
 			return fmt.Sprintf("The lease of attempt %d expired, and the consumer allows no more attempts.", r.Attempt)
 		}

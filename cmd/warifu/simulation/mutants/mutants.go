@@ -42,6 +42,8 @@ var mutants = []mutant{
 	},
 	{"schedule-not-copied", "sdk/go/consumer/forward.go", "j.state.Schedule.Encode() + ", ""},
 
+	{"downtime-counts-against-leases", "internal/uptime/store.go", "left > 0 {", "left > Grace {"},
+
 	// Renames.
 	{"alias-not-stored", "server/admin/aliases.go", ", registry.Put(alias)", ""},
 	{
