@@ -129,7 +129,7 @@ mutants: ## apply small bugs, and report which the simulation finds (ARGS='-limi
 
 .PHONY: services
 services:
-	@.ci/install gcc curl redis-server postgres pgbouncer haproxy nginx chromium-headless-shell
+	@.ci/install gcc curl redis-server postgres pgbouncer haproxy nginx chromium-headless-shell rsync
 
 .PHONY: balancers
 balancers: $(TRAEFIK) $(CADDY)

@@ -124,6 +124,8 @@ func linkTree(from, to string) error {
 		switch {
 		case d.IsDir():
 			return os.MkdirAll(target, 0o700)
+		case rel == pebble.StampName: // with it, the store would refuse to open the copy
+			return nil
 		case filepath.Ext(path) == ".sst", filepath.Ext(path) == ".blob":
 			return os.Link(path, target) //nolint:gosec // this run created both directories
 		}

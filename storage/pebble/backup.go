@@ -246,6 +246,7 @@ const backupsLock = "LOCK.backups"
 // HoldBackups durably creates a directory for backups and locks it until the result is closed. The
 // lock stops two servers from deleting each other's unfinished backups. Existing files are kept.
 func HoldBackups(fs vfs.FS, dir string) (io.Closer, error) {
+	fs = withPrivateFiles(fs, dir)
 	if err := makeDir(fs, dir); err != nil {
 		return nil, fmt.Errorf("create the backup directory: %w", err)
 	}

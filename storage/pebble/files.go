@@ -24,7 +24,7 @@ func makeDir(fs vfs.FS, dir string) error {
 			return err
 		}
 	}
-	if err := fs.MkdirAll(dir, 0o700); err != nil {
+	if err := fs.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
 	return syncDir(fs, parent)
@@ -47,14 +47,21 @@ func isSystemError(err error) bool {
 
 // writeFileAtomic creates or replaces a file atomically and durably.
 func writeFileAtomic(fs vfs.FS, dir, name string, data []byte) error {
+	return replaceFile(fs, dir, name, func(f vfs.File) error {
+		_, err := f.Write(data)
+		return err
+	})
+}
+
+// replaceFile is writeFileAtomic for contents that depend on the new file.
+func replaceFile(fs vfs.FS, dir, name string, write func(vfs.File) error) error {
 	path := fs.PathJoin(dir, name)
 	tmp := path + tmpSuffix
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	if err := fs.Rename(tmp, path); err != nil {

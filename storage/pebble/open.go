@@ -25,7 +25,7 @@ const formatVersion = pebble.FormatValueSeparation
 const engineMemTableBytes = 1 << 20
 
 // Open opens or creates the store in cfg.Dir. It returns storage.ErrDamaged if an acknowledged
-// write may be missing.
+// write may be missing, and ErrCopied if the directory is a file copy.
 func Open(cfg Config) (*Store, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -64,11 +64,17 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
+	if err := restrictStore(s.cfg.FS, s.cfg.Dir, names); err != nil {
+		s.cfg.Logger.Warn("other users can read some of the store's files; make this user their owner", "cause", err)
+	}
 	if exists {
 		end := s.cfg.Clock().Add(catchUpPeriod)
 		s.pacer.catchingUp = func() bool { return s.cfg.Clock().Before(end) }
 	} else if err := s.checkNeverUsed(); err != nil {
 		return err
+	}
+	if err := s.checkCopy(exists); err != nil {
+		return s.wrapOpenError(err)
 	}
 	if err := s.openDB(exists); err != nil {
 		return err
@@ -158,12 +164,17 @@ func (s *Store) start() error {
 	if err := s.heartbeat(context.Background()); err != nil {
 		return errors.Join(err, s.stop())
 	}
+	if s.stamper.active {
+		if err := s.stampNow(); err != nil {
+			return errors.Join(s.wrapOpenError(err), s.stop())
+		}
+	}
 	return nil
 }
 
 // wrapOpenError distinguishes corruption from errors that may be transient, such as a full disk.
 func (s *Store) wrapOpenError(err error) error {
-	if errors.Is(err, storage.ErrDamaged) {
+	if errors.Is(err, storage.ErrDamaged) || errors.Is(err, ErrCopied) {
 		return err
 	}
 	if errors.Is(err, errCorruptLog) || errors.Is(err, errBadKey) || errors.Is(err, errBadRecord) || pebble.IsCorruptionError(err) {

@@ -32,6 +32,10 @@ const (
 	restoreClockJump = 10 * 365 * 24 * time.Hour
 )
 
+func restoredCeiling(ceil claim.Fence, now claim.Time) claim.Fence {
+	return max(ceil+claim.Fence(restoreFloorJump/time.Microsecond), claim.Fence(now.Add(restoreClockJump)))
+}
+
 // restoringName is a marker file that exists during a restore. Without it, Open could mistake an
 // interrupted restore for a new, empty store.
 const restoringName = "RESTORING"
@@ -60,9 +64,7 @@ func Restore(ctx context.Context, r RestoreConfig) (*Manifest, error) {
 	if r.From == "" || r.Dir == "" || r.Clock == nil {
 		return nil, errors.New("restore: From, Dir and Clock are required")
 	}
-	if r.FS == nil {
-		r.FS = vfs.Default
-	}
+	r.FS = withPrivateFiles(r.FS, r.Dir)
 	m, err := ReadManifest(r.FS, r.From)
 	if err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
@@ -184,7 +186,7 @@ func (r *RestoreConfig) initStore() error {
 	}
 	now := claim.FromTime(r.Clock())
 	next := meta{seq: m.seq + 1, hwm: max(m.hwm, now)}
-	next.ceil = max(m.ceil+claim.Fence(restoreFloorJump/time.Microsecond), claim.Fence(next.hwm.Add(restoreClockJump)))
+	next.ceil = restoredCeiling(m.ceil, next.hwm)
 	s.wal = newWAL(&s.cfg)
 	if err := s.wal.begin(m.segment); err != nil {
 		return err

@@ -45,7 +45,8 @@ const memTableBytesMax = 1 << 30
 type Config struct {
 	// Dir is the store's directory, which is created if missing. Required.
 	Dir string
-	// FS is the file system; the operating system's when nil.
+	// FS is the file system; the operating system's when nil. On the operating system's, only
+	// the owner can read the store's files.
 	FS vfs.FS
 	// Clock is the wall clock. Required.
 	Clock func() time.Time
@@ -81,11 +82,15 @@ type Config struct {
 	// panics. It runs on a background goroutine, or inside a store call whose context comes from
 	// storage.AllowInline.
 	Fatal func(message string)
+	// AllowUnconfirmed opens a file copy instead of returning ErrCopied. It remains an unconfirmed
+	// copy, so the caller must not decide claims with it.
+	AllowUnconfirmed bool
 
 	hooks hooks
 
 	restoring bool // open the store even though a restore into it is unfinished
 	copying   bool // open the store even though `warifu store copy` has locked it
+	outdated  bool // treat the store as a file copy even without evidence
 	readOnly  bool // open the engine read-only
 }
 
@@ -102,9 +107,7 @@ type hooks struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.FS == nil {
-		c.FS = vfs.Default
-	}
+	c.FS = withPrivateFiles(c.FS, c.Dir)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -178,6 +181,7 @@ type Store struct {
 	flusher      flusher
 	pacer        pacer
 	disk         diskStatus
+	stamper      stamper
 	registryLock chan struct{} // cancelable mutex for the registry
 	activityLock chan struct{} // cancelable mutex for the stored traffic statistics
 	eraseLock    chan struct{} // cancelable mutex for rewriting the expiry index
@@ -194,14 +198,18 @@ type Store struct {
 
 var _ storage.Store = (*Store)(nil)
 
-// Run loads the in-memory index of leases, maintains the Bloom filter and monitors the disk. It
-// returns nil when ctx is done, or an error if the store must no longer be used.
+// Run loads the in-memory index of leases, maintains the Bloom filter, monitors the disk and renews
+// the stamp. It returns nil when ctx is done, or an error if the store must no longer be used.
 func (s *Store) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
-	fail := make(chan error, 2)
-	for _, work := range []func(context.Context) error{s.runFilter, s.runDiskMonitor} {
+	loops := []func(context.Context) error{s.runFilter, s.runDiskMonitor}
+	if s.stamper.active {
+		loops = append(loops, s.runStamper)
+	}
+	fail := make(chan error, len(loops))
+	for _, work := range loops {
 		wg.Go(func() {
 			if err := work(ctx); err != nil {
 				fail <- err
@@ -315,7 +323,11 @@ func (s *Store) Close() error {
 		s.closeMu.Lock()
 		defer s.closeMu.Unlock()
 		s.saveJumpMarker()
-		err = errors.Join(s.stop(), s.lock.Close())
+		err = s.stop()
+		if err := s.renewStamp(); err != nil {
+			s.cfg.Logger.Warn(stampNotRenewed, "cause", err)
+		}
+		err = errors.Join(err, s.lock.Close())
 	})
 	return err
 }

@@ -1,0 +1,5 @@
+//go:build !unix
+
+package pebble
+
+func otherOwner(string) *owner { return nil }
