@@ -28,9 +28,12 @@ func (d *daemon) openBackups(comps *components, store *stores.Store) (err error)
 	if comps.backupLock, err = pebble.HoldBackups(fs, d.config.BackupDir); err != nil {
 		return exit.With(exit.Precondition, fmt.Errorf("backup_dir: %w", err))
 	}
-	warnIfNotPrivate(d.log, d.config.BackupDir)
+	dir := &backupDir{store: store.Embedded, fs: fs, dir: d.config.BackupDir}
+	if err := dir.restrict(); err != nil {
+		d.log.Warn("other users can read some backups; make this user their owner", "cause", err)
+	}
 	comps.admin.Backups, err = backup.New(backup.Config{
-		Store: &backupDir{store: store.Embedded, fs: fs, dir: d.config.BackupDir}, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
+		Store: dir, Every: d.config.BackupEvery, Keep: int(d.config.BackupKeep),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log,
 	})
 	return err
@@ -44,6 +47,17 @@ type backupDir struct {
 }
 
 func (d *backupDir) path(name string) string { return d.fs.PathJoin(d.dir, name) }
+
+// restrict takes other users' permissions from the existing backups.
+func (d *backupDir) restrict() error {
+	names, err := d.fs.List(d.dir)
+	for _, name := range names {
+		if backup.IsName(name) {
+			err = errors.Join(err, pebble.RestrictBackup(d.fs, d.path(name)))
+		}
+	}
+	return err
+}
 
 func (d *backupDir) Backup(ctx context.Context, name string) (backup.Made, error) {
 	m, err := d.store.Backup(ctx, d.path(name), backupBytesPerSecond)

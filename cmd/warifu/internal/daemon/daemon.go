@@ -20,7 +20,6 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
@@ -381,17 +380,6 @@ func isLoopback(a net.Addr) bool {
 
 // closeQuietly closes a listener that Serve has usually closed before.
 func closeQuietly(l net.Listener) { _ = l.Close() }
-
-// warnIfNotPrivate warns if other users can access an existing directory. Directories that Warifu
-// creates are private already.
-func warnIfNotPrivate(log *slog.Logger, dir string) {
-	info, err := os.Stat(dir)
-	if err != nil || info.Mode().Perm()&0o077 == 0 {
-		return // if Stat failed, opening the directory reports the problem
-	}
-	log.Warn("other users can read the data directory, which holds keys and results; restrict its permissions", "data", dir,
-		"mode", fmt.Sprintf("%04o", info.Mode().Perm()), "run", "chmod 700 "+output.ShellWord(system.Absolute(dir)))
-}
 
 // warnIfGraceTooShort warns if an expired record could be deleted while a delayed request for it is
 // still in flight.

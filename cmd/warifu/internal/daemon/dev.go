@@ -90,7 +90,6 @@ func runDev(cmd *cobra.Command, sys *system.System, c *config.Config, withDemo b
 	if err != nil {
 		return err
 	}
-	warnIfNotPrivate(d.log, c.Data) // the data directory holds the key files even with a SQL store
 	warnIfGraceTooShort(d.log, c)
 	var key string
 	d.metricsOnAPI = true

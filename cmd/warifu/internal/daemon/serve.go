@@ -72,9 +72,6 @@ webhook_secret_file. Other settings need a restart.`,
 		if err != nil {
 			return err
 		}
-		if !c.Target().IsSQL() {
-			warnIfNotPrivate(d.log, c.Data)
-		}
 		warnIfGraceTooShort(d.log, c)
 		d.loadTenants = func() (*tenant.Table, error) { return table, nil }
 		d.onReady = func(address net.Addr) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/storage/pebble"
 )
 
 // freeBytesWarn is the free disk space below which `warifu doctor` warns. To give early warning, it
@@ -30,12 +31,13 @@ func checkDataDir(dir string, now time.Time) []checkResult {
 	}
 	results := []checkResult{checkStoreExists(dir)}
 	if results[0].Status == statusOK {
-		results = append(results, checkFormat(dir), checkLock(dir))
-		if !stores.Locked(dir) {
+		running := stores.Locked(dir)
+		results = append(results, checkFormat(dir), checkLock(dir), checkOrigin(dir, running))
+		if !running {
 			results = append(results, checkStoredTime(dir, now))
 		}
 	}
-	return append(results, checkPermissions(dir, info), checkFreeSpace(dir))
+	return append(results, checkFreeSpace(dir))
 }
 
 func checkStoreExists(dir string) checkResult {
@@ -72,11 +74,21 @@ func checkLock(dir string) checkResult {
 	return checkResult{"lock", statusOK, "free: no server is running on this directory"}
 }
 
-func checkPermissions(dir string, info fs.FileInfo) checkResult {
-	if info.Mode().Perm()&0o077 != 0 {
-		return checkResult{"mode", statusWarn, fmt.Sprintf("other users can access %s (mode %04o); run chmod 700 on it", dir, info.Mode().Perm())}
+// checkOrigin fails for a file copy, on which no server starts. A running server has checked that itself.
+func checkOrigin(dir string, running bool) checkResult {
+	const name = "origin"
+	if !running {
+		if err := pebble.CheckCopy(dir); err != nil {
+			return checkResult{name, statusFail, stores.ExplainCopy(dir, err).Error()}
+		}
 	}
-	return checkResult{"mode", statusOK, fmt.Sprintf("%04o", info.Mode().Perm())}
+	switch detects, err := pebble.DetectsCopies(dir); {
+	case err != nil:
+		return checkResult{name, statusFail, err.Error()}
+	case !detects:
+		return checkResult{name, statusWarn, "this file system has neither birth times nor stable inode numbers, so a server cannot notice a file copy; use a local disk"}
+	}
+	return checkResult{name, statusOK, "not a file copy"}
 }
 
 func checkFreeSpace(dir string) checkResult {

@@ -95,12 +95,19 @@ CockroachDB, use the database's own tools.`,
 	return cmd
 }
 
-func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
+func (c *dataCommand) checkStoreExists() error {
 	if _, err := os.Stat(c.data); err != nil {
 		return exit.With(exit.NotFound, fmt.Errorf("--data: %w", err))
 	}
 	if !stores.Exists(c.data) { // Open would create an empty store
 		return exit.With(exit.NotFound, fmt.Errorf("--data: there is no store in %s", c.data))
+	}
+	return nil
+}
+
+func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
+	if err := c.checkStoreExists(); err != nil {
+		return err
 	}
 	if _, err := os.Stat(dir); err == nil {
 		return exit.With(exit.Conflict, fmt.Errorf("%s already exists; a backup needs a new directory", dir))
@@ -112,7 +119,7 @@ func (c *dataCommand) backUp(ctx context.Context, dir string) (err error) {
 	// and the store would adopt a time that may be wrong.
 	store, err := pebble.Open(pebble.Config{Dir: c.data, FS: c.sys.Disk, Clock: c.sys.Now, Monotonic: func() time.Duration { return 0 }, NoFilter: true})
 	if err != nil {
-		return exit.With(exit.Precondition, err)
+		return exit.With(exit.Precondition, stores.ExplainCopy(c.data, err))
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 	m, err := store.Backup(work.Watch(ctx), dir, 0)
@@ -170,7 +177,7 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 		From: from, Dir: c.data, Clock: c.sys.Now, FS: c.sys.Disk,
 		Finish: func(ctx context.Context, s *pebble.Store, m *pebble.Manifest) error {
 			behind = tenant.ClockBehind(claim.FromTime(c.sys.Now()), m.Of)
-			return markRestored(ctx, s.Registry(), m, reason, behind)
+			return markRestored(ctx, s.Registry(), m.Of, reason, behind)
 		},
 	})
 	work.Stop()
@@ -181,23 +188,31 @@ func (c *dataCommand) restore(ctx context.Context, from, reason string) error {
 		return err
 	}
 	if behind {
-		output.Row(c.sys.Stderr, "warning: this machine's clock is behind the backup's time; no new claim is granted until you correct "+
-			"the clock and run 'warifu restore mark' or 'warifu restore accept'")
+		c.warnClockBehind()
 	}
 	info := backupInfoOf(from, m)
 	return c.out.Write(c.sys.Stdout, info, func(w io.Writer) {
 		info.print(w)
 		output.Row(w, "restored into", system.Absolute(c.data))
 		output.Row(w, "")
-		output.Row(w, "The restore is marked. Events that have no record or were unfinished in the backup")
-		output.Row(w, "are granted only if their event_time is after this restore.")
-		output.Row(w, "Next, start the server, check the lost events with their producers, and run 'warifu restore accept'.")
+		printRestoreMarked(w)
 	})
+}
+
+func (c *dataCommand) warnClockBehind() {
+	output.Row(c.sys.Stderr, "warning: this machine's clock is behind the backup's time; no new claim is granted until you correct "+
+		"the clock and run 'warifu restore mark' or 'warifu restore accept'")
+}
+
+func printRestoreMarked(w io.Writer) {
+	output.Row(w, "The restore is marked. Events that have no record or were unfinished in the backup")
+	output.Row(w, "are granted only if their event_time is after this restore.")
+	output.Row(w, "Next, start the server, check the lost events with their producers, and run 'warifu restore accept'.")
 }
 
 // markRestored is the offline equivalent of `warifu restore mark`. It records that the store may
 // have lost events created before now.
-func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest, reason string, clockBehind bool) error {
+func markRestored(ctx context.Context, reg registry.Registry, restoredTo claim.Time, reason string, clockBehind bool) error {
 	marks, err := tenant.ReadMarks(ctx, reg)
 	if err != nil {
 		return err
@@ -207,7 +222,7 @@ func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest
 		return fmt.Errorf("read the store's time: %w", err)
 	}
 	next := marks.Next(leases.Now, leases.Now)
-	next.RestoredTo, next.Actor, next.Reason, next.ClockBehind = m.Of, restoreActor, reason, clockBehind
+	next.RestoredTo, next.Actor, next.Reason, next.ClockBehind = restoredTo, restoreActor, reason, clockBehind
 	jobs, err := marks.Replace(next)
 	if err != nil {
 		return err
@@ -215,7 +230,7 @@ func markRestored(ctx context.Context, reg registry.Registry, m *pebble.Manifest
 	after, err := json.Marshal(struct {
 		At         time.Time `json:"at"`
 		RestoredTo time.Time `json:"restored_to"`
-	}{next.At.Std().UTC(), m.Of.Std().UTC()})
+	}{next.At.Std().UTC(), restoredTo.Std().UTC()})
 	if err != nil {
 		return fmt.Errorf("write the audit entry: %w", err)
 	}

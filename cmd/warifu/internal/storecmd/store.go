@@ -21,13 +21,13 @@ import (
 // StoreCommand returns `warifu store`.
 func StoreCommand(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "store", Short: "Move an installation to another store", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
+		Use: "store", Short: "Move an installation to another store or directory", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `These commands work directly on stores whose servers are stopped. A store is
 ` + config.TargetForms + `.`,
 		Example: `  warifu store copy --from pebble:/var/lib/warifu --to postgres://warifu@db.example.com/warifu
   warifu store status --store pebble:/var/lib/warifu`,
 	}
-	cmd.AddCommand(newStoreCopy(sys), newStoreStatus(sys), newStoreReopen(sys))
+	cmd.AddCommand(newStoreCopy(sys), newStoreStatus(sys), newStoreReopen(sys), newStoreAdopt(sys))
 	return cmd
 }
 

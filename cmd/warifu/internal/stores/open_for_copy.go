@@ -49,12 +49,13 @@ func OpenCopy(ctx context.Context, sys *system.System, t config.Target, role Cop
 	}
 	store, err := pebble.OpenCopy(pebble.Config{
 		Dir: t.Dir, FS: sys.Disk, Clock: sys.Now, CacheBytes: copyCacheBytes, MemTableBytes: copyMemTableBytes,
+		AllowUnconfirmed: role == CopyLock, // 'store adopt' needs an unlocked store
 		Fatal: func(cause string) {
 			os.Exit(exit.Report(sys.Stderr, "warifu store", exit.With(exit.Store, fmt.Errorf("disk error in %s: %s", t.Dir, cause))))
 		},
 	})
 	if err != nil {
-		return nil, t.WrapError("open", err)
+		return nil, ExplainCopy(t.Dir, t.WrapError("open", err))
 	}
 	return store, nil
 }

@@ -36,7 +36,7 @@ func OpenRegistry(ctx context.Context, sys *system.System, c *config.Config) (re
 		Fatal: func(cause string) { fatal = cause }, NoFilter: true, // loading it takes seconds on a large store
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("open the store in %s: %w", c.Target().Dir, err)
+		return nil, nil, fmt.Errorf("open the store in %s: %w", c.Target().Dir, ExplainCopy(c.Target().Dir, err))
 	}
 	return store.Registry(), func() error {
 		err := store.Close()

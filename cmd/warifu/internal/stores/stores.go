@@ -67,7 +67,7 @@ func open(ctx context.Context, sys *system.System, cfg *config.Config, log *slog
 		},
 	}, cfg.MemoryLimit))
 	if err != nil {
-		return nil, fmt.Errorf("open the store in %s: %w", cfg.Data, err)
+		return nil, fmt.Errorf("open the store in %s: %w", cfg.Data, ExplainCopy(cfg.Data, err))
 	}
 	return &Store{Store: store, Time: store, Registry: store.Registry(), Activity: store.Activity(), Consumers: store, Eraser: store, Run: store.Run, Embedded: store}, nil
 }
