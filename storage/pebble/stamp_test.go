@@ -158,6 +158,18 @@ func TestOlderLogUnderTheCurrentStampDoesNotOpen(t *testing.T) {
 	}
 }
 
+// The current stamp, log and manifest have names that the copy lacks, so they stay in force.
+func TestUnstampedCopyOverTheStoreLosesNothing(t *testing.T) {
+	t.Parallel()
+	d := newSite(t)
+	d.use("before")
+	d.sh("rm data/" + StampName)
+	d.save()
+	later := d.use("later")
+	d.sh(waysToPutBack["tar over the directory"])
+	must(t, checkHasAcked(d.open(), map[claim.Key]claim.Record{later.Key: later}))
+}
+
 func TestOriginalOpensAfterChangesThatAreNoCopy(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
