@@ -152,13 +152,17 @@ func (c Completion) Without(reason Omission) *Completion {
 }
 
 // Same reports whether two completions are the same result: outcome, content
-// type, metadata and digest of the plain bytes.
+// type, metadata and digest of the plain bytes. Metadata that a missing encryption key hides
+// counts as equal.
 func (c *Completion) Same(o *Completion) bool {
 	if c == nil || o == nil {
 		return c == o
 	}
-	return c.Outcome == o.Outcome && c.ContentType == o.ContentType && c.Sum == o.Sum && slices.Equal(c.Metadata, o.Metadata)
+	return c.Outcome == o.Outcome && c.ContentType == o.ContentType && c.Sum == o.Sum &&
+		(slices.Equal(c.Metadata, o.Metadata) || c.lacksKey() || o.lacksKey())
 }
+
+func (c *Completion) lacksKey() bool { return c.Omitted == Shredded || c.Omitted == Unreadable }
 
 // Policy holds the settings that decisions depend on. They are copied to the record at its first
 // claim, so a later policy change affects only new records.

@@ -84,6 +84,11 @@ type Registry interface {
 	Findings(ctx context.Context, q FindingQuery) (FindingPage, error)
 	Jobs(ctx context.Context, q JobQuery) (JobPage, error)
 
+	// SwapAudit is a compare-and-swap on the document of an entry that Audit returned, with e.Doc as
+	// the expected value. Erasures use it to remove an event's names. It changes no revision. It also
+	// succeeds if the document already equals doc, so it can be retried.
+	SwapAudit(ctx context.Context, e *AuditEntry, doc []byte) (swapped bool, err error)
+
 	// Seen records when API keys were last used, for at most SeenMax keys. It changes no revision
 	// and is not audited. It ignores unknown keys, and times less than SeenGrain after the stored
 	// one. It is best effort, so callers should tolerate errors.

@@ -248,6 +248,7 @@ type AuditEntry struct {
 	Revision Revision   `json:"-"`
 	At       claim.Time `json:"-"`
 	Err      error      `json:"-"`
+	Doc      []byte     `json:"-"` // the stored document, set by reads even with Err
 
 	Tenant    claim.TenantID  `json:"tenant,omitempty"` // 0 for the platform's log
 	Actor     string          `json:"actor"`            // an API key ID or a system component
