@@ -124,14 +124,14 @@ const (
 	NotOmitted Omission = iota
 	// TooLarge means that the body exceeded the consumer's size limit.
 	TooLarge
-	// Shredded means that the body was deliberately destroyed.
+	// Shredded means that the body and the metadata were deliberately destroyed.
 	Shredded
 	// BatchBudget means that the bodies in one response totalled more than 1 MiB, or
 	// that this body exceeded the 64 KiB limit of the client's cache.
 	BatchBudget
 	// StoreFull means that the store was low on space and kept only the outcome.
 	StoreFull
-	// Unreadable means either that the server cannot decrypt the body, which may be temporary, or
+	// Unreadable means either that the server cannot decrypt the body and the metadata, which may be temporary, or
 	// that it kept only the outcome because it had no encryption key when the event was completed.
 	Unreadable
 	// RanUnprotected means that the event was processed while the store was

@@ -76,9 +76,9 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMetho
 // completion as it will be stored, and each item's error. The indexes and completions are nil if no
 // item changes, and the errors are nil if no item fails.
 //
-// If no encryption key is available, a worker's completion is stored without its body, because
-// rejecting it would rerun the event. An operator's completion fails instead, since the operator
-// can retry.
+// If no encryption key is available, a worker's completion is stored without its body and
+// metadata, because rejecting it would rerun the event. An operator's completion fails instead,
+// since the operator can retry.
 func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, binding)) (send []int, stored []*claim.Completion, out []storage.Found) {
 	for i := range n {
 		key, c, b := item(i)
@@ -114,15 +114,19 @@ func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, 
 	return send, stored, out
 }
 
-// needsRewrite reports whether c's body must be encrypted, or its content type escaped because it
-// has the prefix that marks encrypted results.
+// needsRewrite reports whether c must be encrypted, or its content type escaped because it has the
+// prefix that marks encrypted results.
 func (s *Store) needsRewrite(c *claim.Completion) bool {
-	return len(c.Body) > 0 && !s.plain || hasReservedPrefix(c.ContentType)
+	return s.encrypts(c) || hasReservedPrefix(c.ContentType)
+}
+
+func (s *Store) encrypts(c *claim.Completion) bool {
+	return !s.plain && (len(c.Body) > 0 || hasPrivateMetadata(c))
 }
 
 // seal returns the stored form of a completion.
 func (s *Store) seal(ctx context.Context, key *claim.Key, c *claim.Completion, b binding) (*claim.Completion, error) {
-	if len(c.Body) == 0 || s.plain {
+	if !s.encrypts(c) {
 		stored := *c
 		stored.ContentType = escape(c.ContentType)
 		return &stored, nil

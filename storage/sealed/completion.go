@@ -10,9 +10,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Encrypting ("sealing") a completion replaces its body with ciphertext. The body's digest,
-// Completion.Sum, could reveal a guessable result, so it is encrypted too. The encrypted digest is
-// stored in the ContentType field, where it remains available if the body is omitted.
+// Encrypting ("sealing") a completion replaces its body and metadata with ciphertext. The body's
+// digest, Completion.Sum, could reveal a guessable result, so it is encrypted too. The encrypted
+// digest is stored in the ContentType field, where it remains available if the body is omitted.
 
 // A stored content type that starts with reservedByte has one of these prefixes.
 const (
@@ -22,8 +22,8 @@ const (
 )
 
 var (
-	sumText   = base64.RawURLEncoding
-	markerLen = len(sealedPrefix) + sumText.EncodedLen(Overhead+sha256.Size)
+	envelopeText = base64.RawURLEncoding
+	markerLen    = len(sealedPrefix) + envelopeText.EncodedLen(Overhead+sha256.Size)
 )
 
 func hasReservedPrefix(contentType string) bool { return strings.HasPrefix(contentType, reservedByte) }
@@ -52,7 +52,7 @@ func digestEnvelope(contentType string) ([]byte, error) {
 	if len(contentType) < markerLen {
 		return nil, fmt.Errorf("%w: an encrypted result's header is truncated", storage.ErrDamaged)
 	}
-	b, err := sumText.DecodeString(contentType[len(sealedPrefix):markerLen])
+	b, err := envelopeText.DecodeString(contentType[len(sealedPrefix):markerLen])
 	if err != nil {
 		return nil, fmt.Errorf("%w: an encrypted result's header cannot be read", storage.ErrDamaged)
 	}
@@ -69,31 +69,41 @@ func dataKeyID(contentType string) (uint32, error) {
 	return e.id, err
 }
 
-// sealCompletion returns an encrypted copy of c, which must have a body.
+// sealCompletion returns an encrypted copy of c.
 func sealCompletion(dk DataKey, key *claim.Key, b binding, c *claim.Completion) (*claim.Completion, error) {
-	r, err := newRecordCipher(dk, key, b, c, c.ContentType)
+	r, err := newRecordCipher(dk, key, b)
 	if err != nil {
 		return nil, err
 	}
-	plain, flags := compress(c.Body), b.flag()
+	stored, sumFlags := *c, b.flag()
+	if hasPrivateMetadata(c) {
+		stored.Metadata, sumFlags = r.sealMetadata(b.flag(), c.Metadata), sumFlags|flagMetadata
+	}
+	r.authenticate(&stored)
+	if len(c.Body) > 0 {
+		stored.Body = sealBody(r, b.flag(), c)
+	}
+	stored.Sum = sha256.Sum256(stored.Body)
+	var buf [Overhead + sha256.Size]byte
+	sumEnvelope := r.seal(buf[:0], sumFlags, payloadSum, c.Sum[:], nil)
+	text := make([]byte, 0, markerLen+len(c.ContentType))
+	text = envelopeText.AppendEncode(append(text, sealedPrefix...), sumEnvelope)
+	stored.ContentType = string(append(text, c.ContentType...))
+	return &stored, nil
+}
+
+func sealBody(r *recordCipher, flags byte, c *claim.Completion) []byte {
+	plain := compress(c.Body)
 	if plain == nil {
 		plain = c.Body
 	} else {
 		flags |= flagZstd
 	}
-	stored := *c
-	stored.Body = r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
-	stored.Sum = sha256.Sum256(stored.Body)
-	var buf [Overhead + sha256.Size]byte
-	sumEnvelope := r.seal(buf[:0], b.flag(), payloadSum, c.Sum[:], nil)
-	text := make([]byte, 0, markerLen+len(c.ContentType))
-	text = sumText.AppendEncode(append(text, sealedPrefix...), sumEnvelope)
-	stored.ContentType = string(append(text, c.ContentType...))
-	return &stored, nil
+	return r.seal(make([]byte, 0, Overhead+len(plain)), flags, payloadBody, plain, c.Sum[:])
 }
 
 // openCompletion decrypts a record's completion. If the store dropped or did not load the body, it
-// decrypts only the digest.
+// decrypts the rest.
 func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 	c := *rec.Completion
 	b, err := digestEnvelope(c.ContentType)
@@ -105,16 +115,22 @@ func openCompletion(dk DataKey, rec *claim.Record) (*claim.Completion, error) {
 		return nil, err
 	}
 	c.ContentType = originalContentType(c.ContentType)
-	r, err := newRecordCipher(dk, &rec.Key, bindingOf(rec, sumEnvelope.flags), &c, c.ContentType)
+	r, err := newRecordCipher(dk, &rec.Key, bindingOf(rec, sumEnvelope.flags))
 	if err != nil {
 		return nil, err
 	}
+	r.authenticate(&c)
 	sum, err := r.open(&sumEnvelope, payloadSum, nil)
 	if err != nil {
 		return nil, err
 	}
 	if copy(c.Sum[:], sum) != len(sum) || len(sum) != len(c.Sum) {
 		return nil, fmt.Errorf("%w: a result's digest has an invalid length of %d bytes", storage.ErrDamaged, len(sum))
+	}
+	if sumEnvelope.flags&flagMetadata != 0 {
+		if c.Metadata, err = r.openMetadata(c.Metadata); err != nil {
+			return nil, err
+		}
 	}
 	if len(c.Body) > 0 {
 		c.Body, err = openBody(r, &sumEnvelope, c.Body, c.Sum[:])

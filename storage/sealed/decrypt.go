@@ -9,8 +9,8 @@ import (
 )
 
 // An encrypted ("sealed") completion carries its encryption header, including a nonce, in its
-// ContentType. Its body and its Sum are encrypted. Sum is the hash by which a resent completion is
-// recognized.
+// ContentType. Its body, metadata and Sum are encrypted. Sum is the hash by which a resent completion
+// is recognized.
 
 // decryptFound replaces f's completion with its plaintext. If the store call that returned f wrote
 // a completion, the last two arguments are that completion before and after encryption. Otherwise
@@ -40,14 +40,17 @@ func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, store
 	rec.Completion = s.openOrOmit(ctx, rec, given)
 }
 
-// openOrOmit decrypts a record's completion. On failure it returns the completion without its body,
-// so that the event still counts as completed. The last argument is the caller's own completion, or
-// nil.
+// openOrOmit decrypts a record's completion. On failure it returns the completion without its body
+// and private metadata, so that the event still counts as completed. The last argument is the
+// caller's own completion, or nil.
 func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.Completion) *claim.Completion {
 	stored := rec.Completion
 	switch {
 	case storedWithoutKey(stored):
-		return omitBody(stored, claim.Unreadable, given)
+		return standIn(stored, claim.Unreadable, given)
+	case !isSealed(stored.ContentType) && s.shreddedPlaintext(rec):
+		s.count.shredded.Add(1)
+		return standIn(stored, claim.Shredded, given)
 	case !hasReservedPrefix(stored.ContentType):
 		return stored
 	}
@@ -57,7 +60,7 @@ func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.
 		return c
 	case errors.Is(err, ErrShredded):
 		s.count.shredded.Add(1)
-		return omitBody(stored, claim.Shredded, given)
+		return standIn(stored, claim.Shredded, given)
 	case errors.Is(err, storage.ErrDamaged):
 		s.count.damaged.Add(1)
 		s.omissions.report(ctx, causeCorrupt, &rec.Key, err)
@@ -68,7 +71,14 @@ func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.
 	if c != nil { // only the body is corrupt; decrypting Sum authenticated the other fields
 		return c.Without(claim.Unreadable)
 	}
-	return omitBody(stored, claim.Unreadable, given)
+	return standIn(stored, claim.Unreadable, given)
+}
+
+// shreddedPlaintext reports whether a shred covers a completion that was stored unencrypted. No key
+// protects it, so only its age tells.
+func (s *Store) shreddedPlaintext(rec *claim.Record) bool {
+	at := s.keys.LastShred(rec.Key.Tenant, rec.Key.Consumer)
+	return at != 0 && rec.EndedAt <= at && hasPrivateContent(rec.Completion)
 }
 
 // open decrypts a record's completion. If only the body is corrupt, it returns the rest along with
@@ -94,14 +104,16 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 	return c, err
 }
 
-// omitBody returns a stand-in for a completion whose body and Sum cannot be decrypted. If the
-// caller sent a completion, its Sum is copied to the stand-in, so that a resend counts as the same
-// result instead of a conflict.
-func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
+// standIn returns what to serve for a completion that cannot be decrypted. If the caller sent a
+// completion, its Sum is copied to the stand-in, so that a resend counts as the same result instead
+// of a conflict. Its metadata is not copied, because another attempt would get it back as the result.
+func standIn(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil
-	if c.Omitted == claim.NotOmitted {
-		c.Omitted = reason
+	// Any other reason tells the client that the metadata is whole. Entries that an earlier release
+	// stored unencrypted are withheld too.
+	if c.Omitted == claim.NotOmitted || hasPrivateMetadata(stored) {
+		c.Omitted, c.Metadata = reason, statusEntries(stored.Metadata)
 	}
 	if given != nil {
 		c.Sum = given.Sum
@@ -110,10 +122,10 @@ func omitBody(stored *claim.Completion, reason claim.Omission, given *claim.Comp
 }
 
 // withoutKey returns what to store when no encryption key is available: the completion without its
-// body. It drops Sum too, because a short body could be guessed from its hash.
+// body and private metadata. It drops Sum too, because a short body could be guessed from its hash.
 func withoutKey(c *claim.Completion) *claim.Completion {
 	stored := c.Without(claim.Unreadable)
-	stored.ContentType, stored.Sum = escape(c.ContentType), [32]byte{}
+	stored.ContentType, stored.Metadata, stored.Sum = escape(c.ContentType), statusEntries(c.Metadata), [32]byte{}
 	return stored
 }
 

@@ -33,16 +33,18 @@ const (
 )
 
 const (
-	flagZstd    = 1 << iota // the plain bytes are compressed
-	flagByFence             // the AES key is derived from the fence instead of the attempt ID
-	flagsKnown  = flagZstd | flagByFence
+	flagZstd     = 1 << iota // the plain bytes are compressed
+	flagByFence              // the AES key is derived from the fence instead of the attempt ID
+	flagMetadata             // the metadata is encrypted; set in the digest's envelope
+	flagsKnown   = flagZstd | flagByFence | flagMetadata
 )
 
-// An envelope holds either a result's body or the body's SHA-256. The type is authenticated, so one
-// cannot be substituted for the other.
+// An envelope holds a result's body, the body's SHA-256 or the metadata. The type is authenticated,
+// so one cannot be substituted for another.
 const (
-	payloadBody = 'b'
-	payloadSum  = 's'
+	payloadBody     = 'b'
+	payloadSum      = 's'
+	payloadMetadata = 'm'
 )
 
 var errEnvelope = errors.New("unrecognized encryption envelope format")
@@ -97,10 +99,10 @@ func bindingOf(rec *claim.Record, flags byte) binding {
 type recordCipher struct {
 	gcm   cipher.AEAD
 	id    uint32
-	attrs []byte // the encoded outcome, content type and metadata, which are authenticated
+	attrs []byte // see authenticate
 }
 
-func newRecordCipher(dk DataKey, key *claim.Key, b binding, c *claim.Completion, contentType string) (*recordCipher, error) {
+func newRecordCipher(dk DataKey, key *claim.Key, b binding) (*recordCipher, error) {
 	mac := hmac.New(sha256.New, dk.secret[:])
 	identity := make([]byte, 0, 192)
 	identity = append(identity, "warifu result\x00"...)
@@ -124,10 +126,15 @@ func newRecordCipher(dk DataKey, key *claim.Key, b binding, c *claim.Completion,
 	if err != nil {
 		return nil, err
 	}
+	return &recordCipher{gcm: gcm, id: dk.ID}, nil
+}
+
+// authenticate ties the envelopes of the digest and the body to c's outcome, content type and
+// metadata. c has its original content type, and its metadata in the stored form.
+func (r *recordCipher) authenticate(c *claim.Completion) {
 	attrs := append(make([]byte, 0, 64), byte(c.Outcome))
-	attrs = codec.AppendBytes(attrs, contentType)
-	attrs = codec.AppendMetadata(attrs, c.Metadata)
-	return &recordCipher{gcm: gcm, id: dk.ID, attrs: attrs}, nil
+	attrs = codec.AppendBytes(attrs, c.ContentType)
+	r.attrs = codec.AppendMetadata(attrs, c.Metadata)
 }
 
 // aad returns the additional authenticated data. If the payload is a body, sum is the SHA-256 of
@@ -135,6 +142,9 @@ func newRecordCipher(dk DataKey, key *claim.Key, b binding, c *claim.Completion,
 func (r *recordCipher) aad(head []byte, payloadType byte, sum []byte) []byte {
 	aad := make([]byte, 0, len(head)+1+len(sum)+len(r.attrs))
 	aad = append(append(aad, head...), payloadType)
+	if payloadType == payloadMetadata { // this envelope is itself part of attrs
+		return aad
+	}
 	return append(append(aad, sum...), r.attrs...)
 }
 

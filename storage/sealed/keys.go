@@ -19,6 +19,8 @@ type KeyRing interface {
 	DataKey(ctx context.Context, tenant claim.TenantID, consumer string) (DataKey, error)
 	// Open returns the consumer's key with the given ID, or ErrShredded.
 	Open(ctx context.Context, tenant claim.TenantID, consumer string, id uint32) (DataKey, error)
+	// LastShred returns when the results of the consumer or its tenant were last shredded, or 0.
+	LastShred(tenant claim.TenantID, consumer string) claim.Time
 }
 
 // DataKey is a key that encrypts results.
@@ -42,6 +44,8 @@ type noKeys struct{}
 func (noKeys) DataKey(context.Context, claim.TenantID, string) (DataKey, error) {
 	return DataKey{}, fmt.Errorf("%w: no key-encryption key is configured", storage.ErrUnavailable)
 }
+
+func (noKeys) LastShred(claim.TenantID, string) claim.Time { return 0 }
 
 func (noKeys) Open(context.Context, claim.TenantID, string, uint32) (DataKey, error) {
 	return DataKey{}, fmt.Errorf("%w: the result is encrypted, but no key-encryption key is configured", storage.ErrUnavailable)

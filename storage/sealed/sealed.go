@@ -3,11 +3,12 @@
 //
 // # Encrypted fields
 //
-// The result body is encrypted. So is its hash (Completion.Sum), from which an attacker could
-// otherwise guess a short body. The outcome, content type and metadata stay readable for listings,
-// but are authenticated. Record keys (including event IDs), payload digests and completions without
-// a body are not encrypted. Such a completion may hold the hash of a body that was too large to
-// store, and therefore too large to guess.
+// The result's body and metadata are encrypted. So is the body's hash (Completion.Sum), from which
+// an attacker could otherwise guess a short body. The outcome, the content type and a few status
+// entries of the metadata (see metadata.go) stay readable, but are authenticated. Record keys
+// (including event IDs) and payload digests are not encrypted. Nor is a completion that has neither
+// a body nor other metadata. It may hold the hash of a body that was too large to store, and
+// therefore too large to guess.
 //
 // # Keys
 //
@@ -27,6 +28,10 @@
 // in the content type, which survives even if the driver omits the body, for example because the
 // store is full.
 //
+// The metadata is a third envelope, stored as one metadata entry. A flag in the hash's envelope marks
+// it. Without the flag, the metadata is plaintext. Releases up to 0.2.0 reject the flag, and so report
+// the result as UNREADABLE instead of replaying it without its metadata.
+//
 // Size limits apply to the plaintext. A stored body is up to Overhead bytes longer, so a driver may
 // store it separately although the plaintext would have fit inside the record.
 //
@@ -40,11 +45,11 @@
 // # Missing keys
 //
 // A missing encryption key never turns a completed event into a grant, or into an error that could
-// make a consumer fail open. The duplicate is returned without its body. The reason given is
-// SHREDDED if the key was destroyed, or UNREADABLE if it is unavailable or decryption fails.
-// Expiring or forgetting a record needs no key.
+// make a consumer fail open. The duplicate is returned without its body, and with only the status
+// entries of its metadata. The reason given is SHREDDED if the key was destroyed, or UNREADABLE if it
+// is unavailable or decryption fails. Expiring or forgetting a record needs no key.
 //
-// A worker's completion that cannot be encrypted is stored without its body and hash, and stays
+// A worker's completion that cannot be encrypted is stored without these parts, and stays
 // UNREADABLE. Rejecting it would let the lease expire and the event run again. An operator's
 // resolution fails with storage.ErrUnavailable instead, and can be retried.
 //

@@ -363,6 +363,10 @@ func writeCanaries(b *fixture, s *Store) map[string][]byte {
 		canaries[fmt.Sprint("body ", i)] = body[:15]
 		canaries[fmt.Sprint("digest ", i)] = c.Sum[:]
 	}
+	for name, c := range completionsWithAToken() {
+		b.claimAndComplete(s, key(1, "own", name), c)
+	}
+	canaries["metadata"] = []byte(tokenEntry.Value)
 	return canaries
 }
 

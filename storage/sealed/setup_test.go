@@ -39,6 +39,8 @@ func (derivedKeys) Open(_ context.Context, tenant claim.TenantID, consumer strin
 	return derivedKey(tenant, consumer, id), nil
 }
 
+func (derivedKeys) LastShred(claim.TenantID, string) claim.Time { return 0 }
+
 func derivedKey(tenant claim.TenantID, consumer string, id uint32) DataKey {
 	return NewDataKey(id, sha256.Sum256(fmt.Appendf(nil, "%d %q %d", tenant, consumer, id)))
 }
@@ -240,8 +242,8 @@ func (b *fixture) wantShredded(s *Store, k claim.Key, c *claim.Completion) {
 	b.t.Helper()
 	f := b.get(s, k)
 	if got := f.Record.Completion; f.Err != nil || got == nil || got.Omitted != claim.Shredded || got.Body != nil ||
-		got.ContentType != c.ContentType || got.Outcome != c.Outcome || got.Sum == c.Sum {
-		b.t.Fatalf("Get = %v, %+v; want a shredded completion without body or digest", f.Err, f.Record.Completion)
+		len(got.Metadata) != 0 || got.ContentType != c.ContentType || got.Outcome != c.Outcome || got.Sum == c.Sum {
+		b.t.Fatalf("Get = %v, %+v; want a shredded completion without body, metadata or digest", f.Err, f.Record.Completion)
 	}
 	again := request(k, 99)
 	rec := b.onlyRecord(s.InsertOrGet(b.t.Context(), []claim.Request{again}))

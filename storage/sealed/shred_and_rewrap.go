@@ -23,6 +23,9 @@ import (
 // consumer hides them, but the key remains for other consumers. Anyone with that key and a copy of
 // the store can decrypt them until the tenant is shredded.
 //
+// Results that were stored unencrypted are reported as SHREDDED too. They stay in the store until
+// their records expire.
+//
 // Wrapped keys remain in the store's files until compaction, and in backups until those are
 // deleted. To invalidate them at once, call Rewrap and destroy the old KEK.
 func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string, version int64, audit registry.AuditEntry) error {
@@ -43,6 +46,18 @@ func (r *Ring) Shred(ctx context.Context, tenant claim.TenantID, consumer string
 	return nil
 }
 
+// LastShred implements KeyRing.
+func (r *Ring) LastShred(tenant claim.TenantID, consumer string) (at claim.Time) {
+	snap := r.cache.Load()
+	for _, o := range [...]owner{{tenant, consumer}, {tenant: tenant}} {
+		keys, _ := snap.keys(o)
+		for i := range keys {
+			at = max(at, keys[i].Shredded)
+		}
+	}
+	return at
+}
+
 func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit registry.AuditEntry) error {
 	for range conflictsMax {
 		if err := r.refresh(ctx); err != nil {
@@ -52,7 +67,8 @@ func (r *Ring) shredRow(ctx context.Context, o owner, version int64, audit regis
 		if _, ok := snap.keys(o); !ok {
 			return fmt.Errorf("%w: %s", ErrNoRow, o)
 		}
-		keys, err := snap.tombstones(o, claim.FromTime(r.cfg.Clock()))
+		now := claim.FromTime(r.cfg.Clock())
+		keys, err := snap.tombstones(o, registry.DataKey{ID: keyIDForChange(audit.Change), KEK: r.cfg.KEKs[0].ID(), Created: now, Shredded: now})
 		if err != nil {
 			return err
 		}
@@ -123,17 +139,21 @@ func (r *Ring) shredSome(ctx context.Context, snap *snapshot, owners []owner, id
 // tombstones returns a row's keys after shredding. Some of a consumer's results may be encrypted
 // with the tenant's keys, which cannot be erased because other consumers use them. The consumer's
 // row therefore gets a tombstone for each live tenant key, which stops only this consumer from
-// using that key.
-func (snap *snapshot) tombstones(o owner, now claim.Time) ([]registry.DataKey, error) {
+// using that key. A row without a live key gets the given placeholder, so that every shred leaves
+// its time for LastShred.
+func (snap *snapshot) tombstones(o owner, placeholder registry.DataKey) ([]registry.DataKey, error) {
 	own, _ := snap.keys(o)
-	keys := slices.Clone(own)
+	keys, now := slices.Clone(own), placeholder.Shredded
+	if _, live := newest(keys); !live && indexOf(keys, placeholder.ID) < 0 {
+		keys = append(keys, placeholder)
+	}
 	for i := range keys {
 		if keys[i].Shredded == 0 {
 			keys[i].Wrapped, keys[i].Shredded = nil, now
 		}
 	}
 	if o.consumer == "" {
-		return keys, nil
+		return pruneTombstones(keys, registry.DataKeysMax)
 	}
 	shared, _ := snap.keys(owner{tenant: o.tenant})
 	// A tombstone that blocks a tenant's key has an empty KEK. Drop it once that key itself is

@@ -58,8 +58,8 @@ func TestEventStaysCompletedWhenItsResultIsUnreadable(t *testing.T) {
 			k, c := key(1, "own", "e"), successWithBody("a result")
 			rec := b.claimAndComplete(b.Store, k, c)
 			s := storesThatCannotDecrypt(b)[name]
-			if got := b.wantUnreadable(s, k); got.Outcome != c.Outcome || got.ContentType != c.ContentType || len(got.Metadata) != 1 || got.Metadata[0] != c.Metadata[0] {
-				t.Errorf("completion = %+v, want the original outcome, content type and metadata", got)
+			if got := b.wantUnreadable(s, k); got.Outcome != c.Outcome || got.ContentType != c.ContentType || got.Metadata != nil {
+				t.Errorf("completion = %+v, want the original outcome and content type, and no metadata", got)
 			}
 			// wantUnreadable read the result three times: by Get, by List and by another attempt's claim.
 			if n := s.SealStats(); n.Unavailable+n.Damaged != 3 || (n.Damaged == 3) != (name == "damaged") || n.Shredded+n.Opened+n.Unkept != 0 {
@@ -126,7 +126,7 @@ func TestDriversOmissionReasonIsNotReplacedByUnreadable(t *testing.T) {
 	t.Parallel()
 	b := newFixture(t)
 	k := key(1, "own", "e")
-	b.claimAndComplete(b.Store, k, successWithBody("a result"))
+	b.claimAndComplete(b.Store, k, new(claim.Completion{Outcome: claim.Succeeded, Body: []byte("a result")}.Summed()))
 	for _, why := range []claim.Omission{claim.BatchBudget, claim.StoreFull} {
 		s, err := New(Config{Keys: noKeys{}, Store: tamperedStore{b.rawStore, func(r *claim.Record) { r.Completion = r.Completion.Without(why) }}})
 		if err != nil {
@@ -189,7 +189,7 @@ func TestCompletionWithoutAKeyIsStoredWithoutItsBody(t *testing.T) {
 					t.Fatalf("record = %+v, want completed with an unreadable result", rec)
 				}
 				raw := b.get(b.rawStore, k).Record.Completion
-				if raw.Omitted != claim.Unreadable || raw.Body != nil || raw.Sum != [32]byte{} || raw.Outcome != c.Outcome || len(raw.Metadata) != 1 {
+				if raw.Omitted != claim.Unreadable || raw.Body != nil || raw.Sum != [32]byte{} || raw.Outcome != c.Outcome || raw.Metadata != nil {
 					t.Errorf("stored completion = %+v, want outcome and metadata without body or digest", raw)
 				}
 				if string(c.Body) != "a result" || c.Omitted != claim.NotOmitted || c.ContentType != contentType {

@@ -136,6 +136,10 @@ func (m *Middleware) readStored(s *warifu.Stored) (replay, error) {
 	if stored.status, err = strconv.Atoi(status); err != nil || stored.status < 200 || stored.status > 999 {
 		return stored, fmt.Errorf("read stored status %q: out of range", status)
 	}
+	// Without its encryption key, a result keeps only the status. That is of no use in a redirect.
+	if _, ok := s.Metadata[metaHeader]; !ok && stored.omitted != warifu.NotOmitted && stored.status/100 == 3 {
+		return stored, fmt.Errorf("read stored redirect: its headers are omitted: %s", stored.omitted)
+	}
 	stored.header = m.storableHeaders(http.Header(lines)) // the deny list may have grown since the response was stored
 	if at, ok := s.Metadata[metaExpires]; ok {
 		if stored.expires, err = time.Parse(time.RFC3339, at); err != nil {

@@ -132,6 +132,8 @@ func TestIncompleteRecordIsReplayedInPartOrReportedGone(t *testing.T) {
 	}{
 		{"complete", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Body: []byte("no")}, 402, nil, "no"},
 		{"body destroyed", warifu.Stored{Outcome: warifu.Rejected, Metadata: metadata, Omitted: warifu.Shredded}, 402, nil, ""},
+		{"only the status", warifu.Stored{Outcome: warifu.Succeeded, Metadata: map[string]string{metaStatus: "500"}, Omitted: warifu.Shredded}, 500, nil, ""},
+		{"only a redirect's status", warifu.Stored{Outcome: warifu.Succeeded, Metadata: map[string]string{metaStatus: "303"}, Omitted: warifu.Shredded}, 410, &responseGone, ""},
 		{"resolved by an operator", warifu.Stored{Outcome: warifu.Succeeded, Body: []byte("paid")}, 200, nil, "paid"},
 		{"success without a response", warifu.Stored{Outcome: warifu.Succeeded, Omitted: warifu.StoreFull}, 200, nil, ""},
 		{"rejection without a response", warifu.Stored{Outcome: warifu.Rejected, Omitted: warifu.StoreFull}, 410, &responseGone, ""},

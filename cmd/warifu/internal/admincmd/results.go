@@ -32,8 +32,8 @@ func newResultsShred(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "shred", Short: "Make the stored results of a consumer or tenant permanently unreadable", Args: cobra.NoArgs,
 		Long: `Destroys the data keys that encrypt the stored results of a consumer or a whole tenant.
-Duplicates are still detected, but their responses no longer include a result. This
-cannot be undone.`,
+Duplicates are still detected, but their responses no longer include a result or its
+metadata. This cannot be undone.`,
 		Example: `  warifu results shred --consumer signups --reason "erasure request"
   warifu results shred --all --tenant shop --dry-run`,
 	}

@@ -55,12 +55,12 @@ export type Outcome = "SUCCEEDED" | "REJECTED";
  * Why a completed event has no body to replay. The event is still completed and must not run again.
  *
  * - TOO_LARGE: the body exceeded the consumer's limit.
- * - SHREDDED: the body was deliberately destroyed.
+ * - SHREDDED: the body and the metadata were deliberately destroyed.
  * - BATCH_BUDGET: the bodies in one response exceeded 1 MiB in total, or this body exceeded the 64 KiB that a client
  *   caches.
  * - STORE_FULL: the store was low on space and kept only the outcome.
- * - UNREADABLE: the server cannot decrypt the body at present, or it had no encryption key and kept only the
- *   outcome.
+ * - UNREADABLE: the server cannot decrypt the body and the metadata at present, or it had no encryption key and kept
+ *   only the outcome.
  * - UNPROTECTED: the event was processed while the store was unavailable, and its result is unknown.
  */
 export type Omission =

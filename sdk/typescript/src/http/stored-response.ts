@@ -128,6 +128,10 @@ export function readStored(s: Settings, stored: Stored): Replay {
   if (headers === undefined) return { ...none, error: "invalid stored header" };
   const code = Number(status);
   if (!/^\d{1,9}$/.test(status) || code < 200 || code > s.statusMax) return { ...none, error: "invalid stored status" };
+  // Without its encryption key, a result keeps only the status. That is of no use in a redirect.
+  if (!(metaHeader in stored.metadata) && omitted !== "NONE" && code >= 300 && code < 400) {
+    return { ...none, error: `the stored redirect's headers are omitted: ${omitted}` };
+  }
   const expires = at === undefined ? undefined : new Date(at);
   if (expires !== undefined && Number.isNaN(expires.getTime())) return { ...none, error: "invalid stored expiry" };
   return { ...none, status: code, headers: storableHeaders(s, headers), expires }; // the deny list may have grown

@@ -71,6 +71,8 @@ it.each<[string, Partial<Stored>, number, string, string]>([
     "a response whose body was too large",
     { metadata: { ...httpMetadata, "http-sha256": "x" }, body: new TextEncoder().encode("no") }, 402, "", "TOO_LARGE",
   ],
+  ["only the status", { metadata: { "http-status": "500" }, omitted: "SHREDDED" }, 500, "", "SHREDDED"],
+  ["only a redirect's status", { metadata: { "http-status": "303" }, omitted: "SHREDDED" }, 410, "response-gone", ""],
   ["a result from an operator", { body: new TextEncoder().encode("paid"), contentType: "text/plain" }, 200, "paid", ""],
   ["a success without a result", { omitted: "STORE_FULL" }, 200, "", "STORE_FULL"],
   ["a rejection without a result", { outcome: "REJECTED", omitted: "STORE_FULL" }, 410, "response-gone", ""],
