@@ -57,8 +57,9 @@ func TestErasedEventsAndTenantsLeaveNoDataInTheStore(t *testing.T) {
 			s.serve("late writes", writeLate)
 			audit = s.wantDump("KEPT-name KEPT-note a-KEPT-result KEPT-assignee KEPT-person d-KEPT", "GONE OLDER")
 			for text, kept := range map[string]bool{
-				"GONE-name": true, "GONE-consumer": true, "b-GONE": true, "GONE-assignee": true, "GONE-key": true,
+				"GONE-name": true, "GONE-consumer": true, "b-KEPT": true, "GONE-assignee": true, "GONE-key": true,
 				"GONE-note": false, "GONE-hook": false, "GONE-result": false, "GONE-worker": false, "e-GONE": false,
+				"b-GONE": false, "b-OLDER": false, "c-OLDER": false, "y-OLDER": false,
 			} {
 				if (containing(audit, text) != nil) != kept {
 					t.Errorf("%s: want present in the audit log = %v, as the runbook documents", text, kept)
@@ -208,6 +209,10 @@ func purgeTenants(in *runningServer) {
 		in.clock.Advance(time.Second)
 		return in.tenantRow(oldID).Name == registry.PurgedName(oldID)
 	})
+	// An earlier release left such entries after its purge. The next server to start redacts them.
+	orPanic(in.driver.Registry().Apply(ctx, registry.Change{ID: registry.NewID(), Audit: []registry.AuditEntry{
+		{Tenant: oldID, Actor: "test", Action: "claim.forget", Target: "c/y-OLDER"},
+	}}))
 }
 
 // writeLate acts as a server that was frozen during the purge.

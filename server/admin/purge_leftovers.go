@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/server/internal/auditredact"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -35,7 +36,11 @@ func (a *Admin) recheckDeleted(ctx context.Context) error {
 		if t.State != registry.TenantDeleted || now.Before(a.recheckAt[t.ID]) {
 			continue
 		}
-		if err := a.purgeLeftovers(ctx, t); err != nil {
+		err := a.purgeLeftovers(ctx, t)
+		if err == nil && t.Purged() && a.recheckAt[t.ID].IsZero() { // an earlier release purged without this step
+			err = a.redactAudit(ctx, t.ID)
+		}
+		if err != nil {
 			errs = append(errs, fmt.Errorf("deleted tenant %d: %w", t.ID, err))
 			continue
 		}
@@ -69,8 +74,19 @@ func (a *Admin) purgeLeftovers(ctx context.Context, t *registry.Tenant) error {
 	if t.Purged() {
 		return nil
 	}
+	if err := a.redactAudit(ctx, t.ID); err != nil {
+		return err
+	}
 	bare := registry.Tenant{Head: registry.Head{Version: t.Version}, ID: t.ID, Name: registry.PurgedName(t.ID), State: registry.TenantDeleted, DataKeys: t.DataKeys}
 	return a.applyPurge(ctx, t.ID, registry.Change{Tenants: []registry.Write[registry.Tenant]{registry.Put(bare)}})
+}
+
+// redactAudit removes a deleted tenant's events from the audit entries about them.
+func (a *Admin) redactAudit(ctx context.Context, id claim.TenantID) error {
+	if a.cfg.Served(id) {
+		return nil
+	}
+	return auditredact.Log{Registry: a.cfg.Registry, Tenant: id}.RedactAll(ctx)
 }
 
 func (a *Admin) purgeLateRecords(ctx context.Context, t *registry.Tenant) (found bool, err error) {

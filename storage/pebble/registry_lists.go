@@ -82,6 +82,28 @@ func (s registryStore) auditEntry(key, payload []byte, allTenants bool) (e regis
 	return e, nil
 }
 
+// SwapAudit implements registry.Registry.
+func (s registryStore) SwapAudit(ctx context.Context, e *registry.AuditEntry, doc []byte) (swapped bool, err error) {
+	if err := registry.CheckAuditSwap(doc); err != nil {
+		return false, err
+	}
+	end, err := s.begin(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer end()
+	key, next := auditKey(e), slices.Concat(e.Change[:], doc)
+	stored, err := s.read(key)
+	if err != nil || !bytes.Equal(stored, slices.Concat(e.Change[:], e.Doc)) && !bytes.Equal(stored, next) {
+		return false, err
+	}
+	wait, err := s.write(ctx, func(b *builder) { b.set(key, next) })
+	if err == nil {
+		err = wait()
+	}
+	return err == nil, err
+}
+
 // Findings implements registry.Registry.
 func (s registryStore) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
 	l, err := q.List()

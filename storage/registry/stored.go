@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -172,12 +173,21 @@ func fieldsOf(r row) map[string]bool {
 // EncodeAudit returns the document of an audit entry.
 func EncodeAudit(e *AuditEntry) ([]byte, error) { return json.Marshal(e) }
 
-// DecodeAudit decodes an audit entry's document into e. On failure it sets only e.Err.
+// DecodeAudit decodes an audit entry's document into e. On failure it sets only e.Doc and e.Err.
 func DecodeAudit(doc []byte, e *AuditEntry) {
+	e.Doc = bytes.Clone(doc)
 	read := *e
 	if err := json.Unmarshal(doc, &read); err != nil {
 		e.Err = fmt.Errorf("%w: audit entry %d of change %s: %w", ErrDocument, e.N, e.Change, err)
 		return
 	}
 	*e = read
+}
+
+// CheckAuditSwap validates the new document in a call of SwapAudit.
+func CheckAuditSwap(doc []byte) error {
+	if !json.Valid(doc) {
+		return invalid("audit", "is not valid JSON")
+	}
+	return nil
 }

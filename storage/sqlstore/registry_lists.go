@@ -102,6 +102,25 @@ func (s registryStore) Audit(ctx context.Context, q registry.AuditQuery) (page r
 	return page, nil
 }
 
+// SwapAudit implements registry.Registry.
+func (s registryStore) SwapAudit(ctx context.Context, e *registry.AuditEntry, doc []byte) (swapped bool, err error) {
+	if err := registry.CheckAuditSwap(doc); err != nil {
+		return false, err
+	}
+	if err := s.enter(ctx); err != nil {
+		return false, err
+	}
+	defer s.leave()
+	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
+		swapped = false
+		return []query{{sql: sqlRegistryAuditSwap, args: []any{[16]byte(e.Change), int16(e.N), e.Doc, doc}, row: func(r row) error {
+			swapped = int(r.int2()) == e.N
+			return r.end()
+		}}}
+	})
+	return swapped && err == nil, err
+}
+
 // Findings implements registry.Registry.
 func (s registryStore) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
 	l, err := q.List()

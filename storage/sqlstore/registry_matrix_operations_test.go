@@ -203,6 +203,16 @@ func auditOf(s registry.Scope) registryCall {
 	}
 }
 
+func swapAudit(ctx context.Context, r registry.Registry, seen registryState) (any, error) {
+	e := seen.Audit[0]
+	e.Reason = "redacted"
+	doc, err := registry.EncodeAudit(&e)
+	if err != nil {
+		return nil, err
+	}
+	return r.SwapAudit(ctx, &e, doc)
+}
+
 // registryOperations maps the name of each statement's file to the operations that send it.
 func registryOperations() map[string][]registryOperation {
 	ops := registryLeaseOperations()
@@ -212,6 +222,7 @@ func registryOperations() map[string][]registryOperation {
 	for _, name := range []string{"registry_meta_next", "registry_proof", "registry_rows_get", "registry_labels", "registry_audit_put"} {
 		ops[name] = []registryOperation{change}
 	}
+	ops["registry_audit_swap"] = []registryOperation{{prepare: populateRegistry, call: swapAudit}}
 	ops["registry_meta_seed"] = []registryOperation{applyOperation("", registrySteps(), putTenantChange(1, "one"), renameTenant(2, 1, "two"))}
 	gone := applyOperation("dropped", registrySteps(populateRegistry, applyStep(dropKeyAndFinding(2, 1))), unauditedChange(3, 0, "again"), dropFinding(4, 1))
 	gone.lateDeliveryOnly = true

@@ -70,6 +70,7 @@ var (
 	sqlRegistryRowsPut   = statement("registry_rows_put")
 	sqlRegistryRowsDrop  = statement("registry_rows_drop")
 	sqlRegistryAuditPut  = statement("registry_audit_put")
+	sqlRegistryAuditSwap = statement("registry_audit_swap")
 	sqlRegistryLoad      = statement("registry_load")
 	sqlRegistryList      = statement("registry_list")
 	sqlRegistryListAll   = statement("registry_list_all")

@@ -128,8 +128,12 @@ type registrySnapshot struct {
 
 func (e *registryEnv) snapshot() registrySnapshot {
 	e.Helper()
+	audit := e.audit(registry.AuditQuery{Scope: registry.Platform(), Limit: 100})
+	for i := range audit {
+		audit[i].Doc = nil // it repeats the other fields, and a case of its own checks it
+	}
 	return registrySnapshot{
-		Changes: e.load(0), Audit: e.audit(registry.AuditQuery{Scope: registry.Platform(), Limit: 100}),
+		Changes: e.load(0), Audit: audit,
 		Findings: e.findings(registry.FindingQuery{Scope: registry.Platform(), Limit: 100}),
 		Jobs:     e.jobs(registry.JobQuery{Scope: registry.Platform(), Limit: 100}),
 	}

@@ -65,6 +65,7 @@ var pageLimits = []int{1, 2, 3, 7, registry.PageMax}
 // those without a tenant (Installation), or all rows (Platform).
 var registryListCases = []registryCase{
 	{"audit/newest-first-by-tenant-and-time", registryAudit},
+	{"audit/swap-replaces-only-the-document", registryAuditSwap},
 	{"findings/newest-first-by-tenant-and-state", func(e *registryEnv) {
 		e.twoTenants()
 		var all []registry.Finding
@@ -275,5 +276,37 @@ func registryBadQueries(e *registryEnv) {
 	}
 	if _, err := e.Audit(e.Context(), registry.AuditQuery{Scope: registry.Of(7), From: 2, Until: 1, Limit: 1}); !errors.Is(err, registry.ErrInvalid) {
 		e.Errorf("Audit of an empty range = %v, want ErrInvalid", err)
+	}
+}
+
+func registryAuditSwap(e *registryEnv) {
+	c := e.change()
+	c.Audit = append(c.Audit, c.Audit[0])
+	applied := e.apply(c)
+	q := registry.AuditQuery{Scope: registry.Of(7), Limit: 10}
+	want := e.audit(q)
+	read := want[0]
+	swap := func(reason string, wantSwapped bool) {
+		e.Helper()
+		doc := []byte(`{"tenant":7,"actor":"key-1","action":"test","unknown":1,"reason":"` + reason + `"}`)
+		if swapped, err := e.SwapAudit(e.Context(), &read, doc); err != nil || swapped != wantSwapped {
+			e.Fatalf("SwapAudit(%s) = %v, %v; want %v", reason, swapped, err, wantSwapped)
+		}
+		if wantSwapped {
+			want[0].Reason, want[0].Doc = reason, doc
+		}
+	}
+	e.clock.Advance(time.Second)
+	swap("first", true)
+	swap("first", true) // a resend
+	swap("second", false)
+	if _, err := e.SwapAudit(e.Context(), &want[0], []byte("{")); !errors.Is(err, registry.ErrInvalid) {
+		e.Fatalf("SwapAudit with broken JSON = %v, want ErrInvalid", err)
+	}
+	e.Registry = e.Reopen(e.T)
+	wantEqual(e, e.audit(q), want)
+	wantEqual(e, e.audit(registry.AuditQuery{Scope: registry.Platform(), Limit: 10}), want)
+	if again, err := e.Apply(e.Context(), c); err != nil || again != applied || e.load(0).Revision != applied.Revision {
+		e.Fatalf("resent change = %+v, %v; want %+v, and no new revision", again, err, applied)
 	}
 }

@@ -1,6 +1,7 @@
 package storagetest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -166,6 +167,23 @@ func (m *RegistryModel) Audit(_ context.Context, q registry.AuditQuery) (registr
 		page.Entries = append(page.Entries, e)
 	}
 	return page, nil
+}
+
+// SwapAudit implements registry.Registry.
+func (m *RegistryModel) SwapAudit(_ context.Context, e *registry.AuditEntry, doc []byte) (bool, error) {
+	if err := registry.CheckAuditSwap(doc); err != nil {
+		return false, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i := slices.IndexFunc(m.mu.audit, func(o registry.AuditEntry) bool {
+		return o.Change == e.Change && o.N == e.N && (bytes.Equal(o.Doc, e.Doc) || bytes.Equal(o.Doc, doc))
+	})
+	if i >= 0 {
+		m.mu.audit[i] = registry.AuditEntry{Change: e.Change, N: e.N, Revision: e.Revision, At: e.At, Tenant: e.Tenant}
+		registry.DecodeAudit(doc, &m.mu.audit[i])
+	}
+	return i >= 0, nil
 }
 
 // Findings implements registry.Registry.

@@ -197,7 +197,7 @@ func unreadableListed(e *registryEnv, s Scribbler) {
 			e.Fatalf("Jobs = %+v, %v; want 2 jobs and 1 unreadable pending one", j, err)
 		}
 		after := e.audit(registry.AuditQuery{Scope: scope, Limit: 10})
-		want := registry.AuditEntry{Change: before[1].Change, N: before[1].N, Revision: before[1].Revision, At: before[1].At, Tenant: 7, Err: after[1].Err}
+		want := registry.AuditEntry{Change: before[1].Change, N: before[1].N, Revision: before[1].Revision, At: before[1].At, Tenant: 7, Err: after[1].Err, Doc: after[1].Doc}
 		if !errors.Is(after[1].Err, registry.ErrDocument) {
 			e.Fatalf("audit entry = %+v, want ErrDocument", after[1])
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/leasejob"
+	"github.com/warifu/warifu/server/internal/auditredact"
 	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage/claim"
@@ -55,14 +56,20 @@ func (s *Service) finishDue(ctx context.Context) error {
 	var errs []error
 	var keys []claim.Key
 	var deletions []registry.Change
+	audited := map[claim.TenantID][]*auditredact.Event{}
 	for _, j := range jobs {
 		if e, err := s.secondPass(ctx, &j); err != nil {
 			errs = append(errs, fmt.Errorf("job %s: %w", j.ID, err))
 		} else if e != nil {
-			keys = append(keys, e.key())
+			keys, audited[e.Tenant] = append(keys, e.key()), append(audited[e.Tenant], e.audited(j.Created.Add(clockSkewMax)))
 			deletions = append(deletions, registry.Change{
 				Jobs: []registry.Write[registry.Job]{registry.Delete(j)}, Audit: []registry.AuditEntry{e.auditEntry(action + ".done")},
 			})
+		}
+	}
+	for id, events := range audited { // one tenant's events share the passes over its log
+		if err := s.redactAudit(ctx, id, events); err != nil {
+			return errors.Join(append(errs, err)...)
 		}
 	}
 	if len(keys) > 0 {
@@ -88,6 +95,14 @@ func (s *Service) secondPass(ctx context.Context, j *registry.Job) (*event, erro
 		return nil, err
 	}
 	return &e, s.eraseTraces(ctx, &e, j.Created.Add(clockSkewMax))
+}
+
+func (s *Service) redactAudit(ctx context.Context, id claim.TenantID, events []*auditredact.Event) error {
+	log := auditredact.Log{Registry: s.cfg.Registry, Tenant: id}
+	if _, err := log.Find(ctx, events...); err != nil {
+		return err
+	}
+	return log.Redact(ctx, events...)
 }
 
 func (s *Service) dueJobs(ctx context.Context) ([]registry.Job, error) {

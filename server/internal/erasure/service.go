@@ -1,9 +1,9 @@
 // Package erasure implements warifu.v1.ErasureService, which removes one event from the store.
 //
 // An erasure has two passes. The call forgets the record and deletes everything else that names the
-// event. A job repeats that later, to catch what servers still held in buffers and journals. A
-// recent record stays as a tombstone in between, so that the next fencing token is larger even if
-// the clock steps back.
+// event, except for audit entries, which it redacts. A job repeats that later, to catch what servers
+// still held in buffers and journals. A recent record stays as a tombstone in between, so that the
+// next fencing token is larger even if the clock steps back.
 package erasure
 
 import (
@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/retention/leasejob"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/auditredact"
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/quota"
@@ -75,8 +76,8 @@ func (s *Service) EraseEvent(ctx context.Context, m *warifuv1.EraseEventRequest)
 	}
 	res := &warifuv1.EraseEventResponse{State: wire.State(found.Record.Effective(found.Now)), Fence: int64(found.Record.Fence), Warning: warning}
 	e := &event{Tenant: key.Tenant, Consumer: key.Consumer, EventID: key.EventID, Fence: found.Record.Fence}
-	if found.Record.State == claim.Absent {
-		if res.TracesFound, err = s.hasTraces(ctx, e); err != nil {
+	if found.Record.State == claim.Absent || !m.GetDryRun() {
+		if res.TracesFound, err = s.survey(ctx, e, &found.Record); err != nil {
 			return nil, apierr.ForRead(err)
 		}
 	}
@@ -84,7 +85,7 @@ func (s *Service) EraseEvent(ctx context.Context, m *warifuv1.EraseEventRequest)
 		return res, nil
 	}
 	entry := e.auditEntry(action)
-	entry.Actor, entry.Reason, entry.RequestID = actor.Call.Actor(), m.GetReason(), actor.Call.RequestID
+	entry.Actor, entry.Reason, entry.RequestID = actor.Call.Actor(), e.audited(claim.Never).Reason(m.GetReason()), actor.Call.RequestID
 	if err := s.forget(ctx, found, entry); err != nil {
 		return nil, err
 	}
@@ -92,12 +93,32 @@ func (s *Service) EraseEvent(ctx context.Context, m *warifuv1.EraseEventRequest)
 		_, err = s.cfg.Eraser.EraseRecord(ctx, key, e.Fence)
 	}
 	if err == nil {
-		err = s.eraseTraces(ctx, e, claim.Never)
+		err = errors.Join(s.eraseTraces(ctx, e, claim.Never), s.recentAudit(e.Tenant).Redact(ctx, e.audited(claim.Never)))
 	}
 	if err != nil {
 		return nil, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, "the event is only partly erased; retry the request").WithCause(err)
 	}
 	return res, nil
+}
+
+// survey sets the event's references. If there is no record, it reports whether anything else names
+// the event.
+func (s *Service) survey(ctx context.Context, e *event, rec *claim.Record) (tracesFound bool, err error) {
+	audited := e.audited(claim.Never)
+	audited.AddReference(rec.Description().Reference)
+	inAudit, err := s.recentAudit(e.Tenant).Find(ctx, audited)
+	e.References = audited.References
+	switch {
+	case err != nil, rec.State != claim.Absent:
+		return false, err
+	case inAudit:
+		return true, nil
+	}
+	return s.hasTraces(ctx, e)
+}
+
+func (s *Service) recentAudit(id claim.TenantID) auditredact.Log {
+	return auditredact.Log{Registry: s.cfg.Registry, Tenant: id, PagesMax: callAuditPagesMax}
 }
 
 func validate(actor *wire.Actor, m *warifuv1.EraseEventRequest) (claim.Key, *fault.Fault) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/server/internal/auditredact"
 	"github.com/warifu/warifu/server/internal/claimadmin"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage/claim"
@@ -15,27 +16,38 @@ import (
 // pagesMax limits the pages of findings or jobs that one pass reads.
 const pagesMax = 1000
 
+// callAuditPagesMax limits the pages of the audit log that the first pass reads, so that the call
+// meets its deadline. The job reads them all.
+const callAuditPagesMax = 40
+
 // event is the subject of an erasure, and the parameters of its job.
 type event struct {
 	Tenant   claim.TenantID `json:"tenant"`
 	Consumer string         `json:"consumer"`
 	EventID  string         `json:"event_id"`
 	Fence    claim.Fence    `json:"fence"` // 0 if there was no record
+	// References are the event's idempotency keys, which audit entries may quote.
+	References []string `json:"references,omitempty"`
 }
 
 func (e *event) key() claim.Key {
 	return claim.Key{Tenant: e.Tenant, Consumer: e.Consumer, EventID: e.EventID}
 }
 
-// auditEntry identifies the event by its fencing token, because the audit log is permanent.
+// audited returns what to remove from the audit log.
+func (e *event) audited(until claim.Time) *auditredact.Event {
+	return &auditredact.Event{Consumer: e.Consumer, ID: e.EventID, References: e.References, Until: until}
+}
+
+// auditEntry identifies the event by its fencing token, because the entry outlives the erasure.
 func (e *event) auditEntry(action string) registry.AuditEntry {
 	return registry.AuditEntry{
 		Tenant: e.Tenant, Actor: "warifu", Action: action, Target: e.Consumer, Before: fmt.Appendf(nil, `{"fence":"%d"}`, e.Fence),
 	}
 }
 
-// eraseTraces deletes what names the event outside its record. The event may have run again, so it
-// spares what happened after the given time or under a later fencing token.
+// eraseTraces deletes what names the event outside its record and the audit log. The event may have
+// run again, so it spares what happened after the given time or under a later fencing token.
 func (s *Service) eraseTraces(ctx context.Context, e *event, until claim.Time) error {
 	key := e.key()
 	erased := func(fence claim.Fence) bool { return until == claim.Never || fence <= e.Fence }
@@ -48,8 +60,8 @@ func (s *Service) eraseTraces(ctx context.Context, e *event, until claim.Time) e
 	)
 }
 
-// hasTraces reports whether the store names the event outside its record. It looks where eraseTraces
-// does, with conditions that erase nothing.
+// hasTraces reports whether eraseTraces would find anything. It looks in the same places, with
+// conditions that erase nothing.
 func (s *Service) hasTraces(ctx context.Context, e *event) (found bool, err error) {
 	key := e.key()
 	logged, err := s.cfg.Deliveries.Find(ctx, e.Tenant, e.EventID, e.Consumer, e.Consumer)

@@ -30,7 +30,7 @@ event. If the event is delivered again, it runs again. A background job removes 
 event ID itself, by default within about an hour.
 
 The command needs the admin:tenant scope, and fails while a worker holds the lease.
-The audit log keeps the reason, so leave the event ID out of it.
+Audit entries about the event stay, without its ID and idempotency key.
 
 If the record has expired, the command erases what is left of the event. If nothing
 matches the consumer and the event ID, the exit code is 5.`,
