@@ -36,6 +36,14 @@ type readinessCheck struct {
 
 func (c readinessCheck) blocks() bool { return c.err != nil && !c.advisory }
 
+// mark is the symbol of a failed check in /readyz?verbose.
+func (c readinessCheck) mark() string {
+	if c.advisory {
+		return "!"
+	}
+	return "-"
+}
+
 // probe holds the options of a health request.
 type probe struct {
 	strict  bool // no check is advisory
@@ -169,10 +177,10 @@ func (s *Server) writeChecks(ctx context.Context, w http.ResponseWriter, p probe
 			switch {
 			case c.err == nil:
 				fmt.Fprintf(&text, "[+] %s ok\n", c.name)
-			case c.advisory:
-				fmt.Fprintf(&text, "[!] %s failed: the reason is in the log\n", c.name)
+			case errors.Is(c.err, storage.ErrFull): // clients learn this from STORE_FULL anyway
+				fmt.Fprintf(&text, "[%s] %s failed: the disk is full, so new claims are rejected; free up or add disk space\n", c.mark(), c.name)
 			default:
-				fmt.Fprintf(&text, "[-] %s failed: the reason is in the log\n", c.name)
+				fmt.Fprintf(&text, "[%s] %s failed: the reason is in the log\n", c.mark(), c.name)
 			}
 		}
 		text.WriteString(s.clockLine())

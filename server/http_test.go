@@ -280,6 +280,10 @@ func TestHealthEndpointsFollowStartupOutageAndDrain(t *testing.T) {
 	if n := strings.Count(log.String(), "disk 4711"); n != 1 {
 		t.Errorf("the reason is logged %d times, want once", n)
 	}
+	stub.set(storage.ErrFull)
+	if got := probe("/readyz?verbose&strict"); !strings.HasPrefix(got, "503") || !strings.Contains(got, "[-] store failed: the disk is full") {
+		t.Errorf("with a full disk, the strict check = %q, want a failure that names the cause", got)
+	}
 	stub.set(nil)
 	expect("store back", "/readyz", "200 ok")
 	url, _ := r.listen()

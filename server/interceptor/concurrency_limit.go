@@ -161,6 +161,8 @@ func outcomeOf(r warifuv1.Reason) overload.Outcome {
 	case warifuv1.Reason_REASON_DEADLINE_EXCEEDED, warifuv1.Reason_REASON_CANCELED,
 		warifuv1.Reason_REASON_STORE_UNAVAILABLE:
 		return overload.Abandoned
+	case warifuv1.Reason_REASON_STORE_FULL: // the store read the key before it refused
+		return overload.Answered
 	default:
 		return overload.Silent
 	}

@@ -319,6 +319,7 @@ func TestCallResultMapsToALimiterOutcome(t *testing.T) {
 		"store queue is full":       {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_OVERLOADED), overload.Dropped},
 		"store timed out":           {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_OUTCOME_UNKNOWN), overload.Dropped},
 		"store unavailable":         {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_STORE_UNAVAILABLE), overload.Abandoned},
+		"store full":                {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_STORE_FULL), overload.Answered},
 		"caller's deadline":         {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_DEADLINE_EXCEEDED), overload.Abandoned},
 		"caller canceled":           {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_CANCELED), overload.Abandoned},
 		"client error":              {slotStream{usedStore: true}, failed(warifuv1.Reason_REASON_ATTEMPT_ENDED), overload.Silent},

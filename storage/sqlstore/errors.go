@@ -38,6 +38,9 @@ const (
 	classBusy
 	// classCorrupt: stored data cannot be read.
 	classCorrupt
+	// classFull: the disk is full. Do not retry: space does not come back within a call, and the calls
+	// that need none would queue behind this one.
+	classFull
 )
 
 // SQLSTATE codes that need special handling.
@@ -71,7 +74,7 @@ var classBySQLState = map[string]errorClass{
 	"08C00": classDisconnected, // CockroachDB's proxy
 	"58C01": classDisconnected, // CockroachDB: internal connection failure
 	"58C00": classOverloaded,   // range unavailable
-	"53100": classOverloaded,   // disk full
+	"53100": classFull,         // disk full
 	"53200": classOverloaded,   // out of memory
 	"53300": classOverloaded,   // too many connections
 	"53400": classOverloaded,   // a configured limit
@@ -112,7 +115,7 @@ func classify(err error) (c errorClass, sent bool) {
 // retrying would only lengthen the queue for connections. The exception is a call that has already
 // sent a try to the database: it must keep trying, to find out whether that try committed.
 func (c errorClass) final(sent bool) bool {
-	return c == classPermanent || c == classCorrupt || c == classBusy && !sent
+	return c == classPermanent || c == classCorrupt || c == classFull || c == classBusy && !sent
 }
 
 func classOf(pg *pgconn.PgError) errorClass {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/warifu/warifu/storage"
 )
 
 // readyTimeout is short, because a readiness probe needs a prompt response.
@@ -88,7 +90,7 @@ func (s *Store) Ready(ctx context.Context) error {
 	if s.login.failing.Load() {
 		p = s.traffic // the login check gave up the probe's connection, but claims may still work
 	}
-	return s.exec(ctx, p, reads, func(*txn) []query {
+	err := s.exec(ctx, p, reads, func(*txn) []query {
 		return []query{{sql: sqlReady, row: func(r row) error {
 			if r.text() != "off" {
 				return errReadOnly
@@ -96,4 +98,8 @@ func (s *Store) Ready(ctx context.Context) error {
 			return r.end()
 		}}}
 	})
+	if err == nil && s.wasFullWithin(fullReportedFor) {
+		return storage.ErrFull
+	}
+	return err
 }

@@ -13,7 +13,7 @@ import (
 // InsertOrGet implements storage.Store. It takes one round trip, plus one if it must fetch large
 // results, which are kept in a separate table.
 func (s *Store) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {
-	return runBatch(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrGet)
+	return runBatch(ctx, s, reqs, func(r *claim.Request) *claim.Key { return &r.Key }, s.insertOrRefuse)
 }
 
 func (s *Store) insertOrGet(ctx context.Context, reqs []claim.Request) ([]storage.Found, error) {

@@ -29,6 +29,7 @@ type pool struct {
 	// unresponsive is set while the latest call lost its connection or timed out.
 	// A full pool then indicates an outage and not load.
 	unresponsive atomic.Bool
+	disk         diskStatus // what the pool's inserts have found
 }
 
 // newPool creates one of a store's pools. It connects in the background.

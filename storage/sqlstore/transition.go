@@ -12,7 +12,7 @@ import (
 // of transition takes one round trip, and the kinds run concurrently. A completion that updates no
 // row needs another round trip.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	found, err := runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transition)
+	found, err := runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transitionOrOmitResults)
 	s.noteBlockedHolders(ctx, blockedHolders(ts, found))
 	return found, err
 }

@@ -51,6 +51,19 @@ func wantFinding(t *testing.T, found map[string]doctorFinding, check, status, de
 	}
 }
 
+func TestDoctorNamesAFullDatabaseDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration tier: needs PostgreSQL")
+	}
+	t.Parallel()
+	f := newWorkDir(t)
+	url := f.durableDatabase()
+	wantFinding(t, f.doctor(0, "--store", url), "disk space", statusOK, "")
+	clitest.ExecSQL(t, url, `CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$`)
+	clitest.ExecSQL(t, url, "CREATE TRIGGER no_space AFTER INSERT ON claims FOR EACH ROW EXECUTE FUNCTION no_space()")
+	wantFinding(t, f.doctor(exit.Failed, "--store", url), "disk space", statusFail, "STORE_FULL")
+}
+
 func TestDoctorPassesAHealthyDatabase(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration tier: needs PostgreSQL")

@@ -133,14 +133,17 @@ func ForRead(err error) *fault.Fault {
 	return fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the store did not respond; retry the request").WithCause(err)
 }
 
-// NoteFailure tells the concurrency limiter that part of a call failed in the
-// store.
+// NoteFailure tells the concurrency limiter that part of a call failed in the store. A full disk is
+// a response like any other. As a failure it could only lower the limit, and so shed duplicates.
 func NoteFailure(call *interceptor.Call, err error) {
+	if errors.Is(err, storage.ErrFull) {
+		return
+	}
 	if errors.Is(err, storage.ErrBusy) {
 		call.Contended()
 		return
 	}
-	for _, sentinel := range []error{storage.ErrUnavailable, storage.ErrUnknown, storage.ErrFull, storage.ErrClockSuspect, storage.ErrDamaged} {
+	for _, sentinel := range []error{storage.ErrUnavailable, storage.ErrUnknown, storage.ErrClockSuspect, storage.ErrDamaged} {
 		if errors.Is(err, sentinel) {
 			call.Unanswered()
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/sqlstore/migrate"
 )
@@ -54,7 +55,7 @@ func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []checkRes
 		results = append(results, checkPooler(info.Durability))
 	}
 	if info.Dialect == sqlstore.Postgres && schema.Status == statusOK && !info.ReadOnly {
-		results = append(results, checkHistoryLoss(ctx, c, info.Durability))
+		results = append(results, checkHistoryLoss(ctx, c, info.Durability), checkDatabaseSpace(ctx, c))
 	}
 	if schema.Status == statusOK && !info.ReadOnly {
 		results = append(results, checkDatabaseJournal(ctx, c)...)
@@ -63,6 +64,16 @@ func (d *doctor) checkDatabase(ctx context.Context, c *config.Config) []checkRes
 		return append(results, checkResult{"plans", statusWarn, "not checked, because migrations are pending"})
 	}
 	return append(results, checkQueryPlans(ctx, c)...)
+}
+
+func checkDatabaseSpace(ctx context.Context, c *config.Config) checkResult {
+	switch err := sqlstore.CheckSpace(ctx, c.SQLConfig(nil)); {
+	case errors.Is(err, storage.ErrFull):
+		return checkResult{"disk space", statusFail, "the database's disk is full, so new claims get STORE_FULL; free up or add disk space"}
+	case err != nil:
+		return checkResult{"disk space", statusWarn, c.Target().WrapError("check the disk space of", err).Error()}
+	}
+	return checkResult{"disk space", statusOK, "new claims fit; the database does not report how much is free"}
 }
 
 func checkConnection(info sqlstore.Inspection) checkResult {
