@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -128,11 +129,13 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 	mustFailWith(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 	mustFailWith(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
 
-	// This heartbeat is from an older server, which does not know aliases.
-	if err := r.registryStore.PutNote(ctx, "server/released", []byte(`{"name":"released"}`), presence.ForgottenAfter); err != nil {
-		t.Fatal(err)
+	// These heartbeats are from older servers. One does not know aliases, and a rename cannot wait for the other's claims.
+	for _, features := range []presence.Feature{0, presence.Current() &^ presence.RenameLocks} {
+		if err := r.registryStore.PutNote(ctx, "server/released", fmt.Appendf(nil, `{"name":"released","features":%d}`, features), presence.ForgottenAfter); err != nil {
+			t.Fatal(err)
+		}
+		mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
 	}
-	mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
 	if err := r.registryStore.DropNote(ctx, "server/released"); err != nil {
 		t.Fatal(err)
 	}
@@ -151,11 +154,11 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 	r.claim("acme", "other", "e", decisionInProgress)
 }
 
-func TestRemovedAliasIsAFreeName(t *testing.T) {
+func TestRemovedAliasRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
 	r := newAliasFixture(t)
 	r.mustRename("old", "new")
-	r.claim("acme", "new", "e", decisionGranted)
+	running := r.claim("acme", "new", "e", decisionGranted)
 	remove := &warifuv1.RemoveAliasRequest{Alias: "new", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String()}}
 	for range 2 { // the second is a resend with the same change ID
 		if _, err := r.aliases().RemoveAlias(t.Context(), remove); err != nil {
@@ -164,8 +167,57 @@ func TestRemovedAliasIsAFreeName(t *testing.T) {
 	}
 	_, err := r.aliases().RemoveAlias(t.Context(), &warifuv1.RemoveAliasRequest{Alias: "new", Change: changeAtVersion(0)})
 	mustFailWith(t, err, warifuv1.Reason_REASON_NOT_FOUND)
-	r.claim("acme", "old", "e", decisionInProgress)
+	_, err = r.client("acme").Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "new", EventId: "e", AttemptId: attemptA})
+	mustFailWith(t, err, warifuv1.Reason_REASON_UNKNOWN_CONSUMER)
+
+	// Work that began under the alias still reaches the consumer's records.
+	r.completeAs("new", "e", running)
+	r.claim("acme", "old", "e", decisionDuplicate)
+	run := unprotectedRun("unprotected", attemptB, func(m *warifuv1.ReconcileItem) { m.Consumer = "new" })
+	if _, err := r.client("acme").Reconcile(t.Context(), &warifuv1.ReconcileRequest{Items: []*warifuv1.ReconcileItem{run}}); err != nil {
+		t.Fatal(err)
+	}
+	r.claim("acme", "old", "unprotected", decisionDuplicate)
+}
+
+func (r aliasFixture) mustRemoveAlias(alias string) {
+	r.t.Helper()
+	if _, err := r.aliases().RemoveAlias(r.t.Context(), &warifuv1.RemoveAliasRequest{Alias: alias, Change: changeAtVersion(0)}); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func TestRemovedAliasCanBeAddedAgainOrDeclared(t *testing.T) {
+	t.Parallel()
+	r := newAliasFixture(t)
+	r.claim("acme", "old", "e", decisionGranted)
+	r.mustRename("old", "new")
+	r.mustRemoveAlias("new")
+	r.mustRename("old", "new")
+	r.claim("acme", "new", "e", decisionInProgress)
+
+	r.mustRemoveAlias("new")
+	if _, err := r.tenantAdmin("acme").PutConsumer(t.Context(), &warifuv1.PutConsumerRequest{Name: "new", Change: changeAtVersion(0)}); err != nil {
+		t.Fatal(err)
+	}
 	r.claim("acme", "new", "e", decisionGranted)
+}
+
+func TestRemovedAliasGivesAPrefixKeyNoAccess(t *testing.T) {
+	t.Parallel()
+	r, ctx := newAliasFixture(t), t.Context()
+	r.mustRename("old", "team/new")
+	key, err := r.tenantAdmin("acme").CreateKey(ctx, &warifuv1.CreateKeyRequest{Scopes: []string{"claim"}, ConsumerPrefix: "team/", Change: changeAtVersion(0)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.keys["team"] = key.GetSecret()
+	g := r.claim("team", "team/new", "e", decisionGranted)
+	r.mustRemoveAlias("team/new")
+	_, err = r.client("team").Complete(ctx, &warifuv1.CompleteRequest{
+		Consumer: "team/new", EventId: "e", AttemptId: g.GetAttemptId(), Fence: g.GetFence(), Completion: succeeded("done"),
+	})
+	mustFailWith(t, err, warifuv1.Reason_REASON_PERMISSION_DENIED)
 }
 
 func TestPrefixKeyReachesAConsumerByAnyName(t *testing.T) {
@@ -270,30 +322,18 @@ func TestLaggingServerDoesNotRepeatARenamedConsumersEvents(t *testing.T) {
 	r.claim("acme", "new", "e", decisionDuplicate)
 }
 
-// firstClaimDuringList calls claim once, after a list has found no records.
-type firstClaimDuringList struct {
-	storage.Store
-	claim func()
-}
+// namesWithRecords refuses every alias, as a store does if a first claim has just won the race.
+type namesWithRecords struct{ registry.Registry }
 
-func (s *firstClaimDuringList) List(ctx context.Context, q storage.List) (storage.Page, error) {
-	page, err := s.Store.List(ctx, q)
-	s.claim()
-	return page, err
-}
-
-// The rename checks that the new name has no records. If one appears just afterwards, the
-// alias hides it, so the server records a finding: a problem for an operator to review.
-func TestRenameThatRacesWithAFirstClaimRaisesAFinding(t *testing.T) {
-	t.Parallel()
-	store := &firstClaimDuringList{}
-	r := newAliasFixture(t, func(c *server.Config) { store.Store, c.Store = c.Store, store })
-	store.claim = sync.OnceFunc(func() { r.claim("acme", "new", "early", decisionGranted) })
-	r.mustRename("old", "new")
-	r.mustRename("old", "unused")
-
-	res, err := r.tenantAdmin("acme").ListFindings(t.Context(), &warifuv1.ListFindingsRequest{Kind: "alias_hides_records"})
-	if err != nil || len(res.GetFindings()) != 1 || res.GetFindings()[0].GetConsumer() != "new" {
-		t.Errorf("got %v, %v; want one finding about the name new", res, err)
+func (r namesWithRecords) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+	if slices.ContainsFunc(c.Consumers, func(w registry.Write[registry.Consumer]) bool { return w.Row.AliasOf != "" }) {
+		return registry.Applied{}, registry.ErrHasRecords
 	}
+	return r.Registry.Apply(ctx, c)
+}
+
+func TestRenameThatLosesToAFirstClaimIsRefused(t *testing.T) {
+	t.Parallel()
+	r := newAliasFixture(t, func(c *server.Config) { c.Platform.Registry = namesWithRecords{c.Platform.Registry} })
+	mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -51,46 +52,34 @@ func (s *aliasService) AddAlias(ctx context.Context, m *warifuv1.AddAliasRequest
 		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(consumer), registry.Put(alias)},
 		Audit: []registry.AuditEntry{actor.auditEntry("alias.add", name, m.GetChange(), nil, aliasMessage(&alias))},
 	})
-	if err != nil {
+	if errors.Is(err, registry.ErrHasRecords) {
+		return nil, nameTaken(alias.Name, hasRecords)
+	} else if err != nil {
 		return nil, writeFault(err)
-	}
-	if err := s.reportHiddenRecords(ctx, &alias); err != nil {
-		s.cfg.Logger.WarnContext(ctx, "alias added, but checking it again for records failed; if workers already used the name, check their events for repeats",
-			"alias", alias.Name, "error", err)
 	}
 	stored, err := s.readConsumer(ctx, id, name)
 	return afterCommit(&warifuv1.AddAliasResponse{Consumer: stored, Consequence: c}, err)
 }
 
-// reportHiddenRecords raises a finding if a worker used the name between checkNewAlias and the commit.
-// Removing the alias would not help, because that would hide the records written through it since.
-func (s *aliasService) reportHiddenRecords(ctx context.Context, alias *registry.Consumer) error {
-	used, err := s.hasRecords(ctx, alias.Tenant, alias.Name)
-	if err != nil || !used {
-		return err
-	}
-	finding := registry.Finding{
-		ID: registry.NewID(), Tenant: alias.Tenant, Kind: "alias_hides_records", State: registry.FindingOpen, Consumer: alias.Name,
-		Details: fmt.Appendf(nil, `{"alias_of":%q}`, alias.AliasOf),
-	}
-	return s.apply(ctx, registry.Change{ID: finding.ID, Findings: []registry.Write[registry.Finding]{registry.Put(finding)}})
+const hasRecords = "has records, which an alias would hide"
+
+func nameTaken(alias, why string) error {
+	return fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
+		fmt.Sprintf("%s %s; the consumer keeps the name that its records have, and the alias must be a name that nothing uses", alias, why))
 }
 
 // checkNewAlias reports a missing consumer last. `warifu apply` can therefore check the alias of a
-// consumer that it has yet to create.
+// consumer that it has yet to create. Its search for records serves dry runs: the store repeats it
+// in the rename's transaction.
 func (s *aliasService) checkNewAlias(ctx context.Context, actor *caller, name, alias string) error {
 	id := actor.tenantID()
-	taken := func(why string) error {
-		return fault.New(warifuv1.Reason_REASON_ALREADY_EXISTS,
-			fmt.Sprintf("%s %s; the consumer keeps the name that its records have, and the alias must be a name that nothing uses", alias, why))
-	}
 	switch {
 	case alias == name:
 		return fault.InvalidBecause("alias", "the consumer already has this name")
 	case actor.storedName(id, alias) != alias:
-		return taken("is an alias of " + actor.storedName(id, alias))
+		return nameTaken(alias, "is an alias of "+actor.storedName(id, alias))
 	case actor.declared(id, alias) != nil || len(actor.aliasesOf(id, alias)) > 0:
-		return taken("is a declared consumer")
+		return nameTaken(alias, "is a declared consumer")
 	}
 	if err := actor.checkCanCreate(len(actor.aliasesOf(id, name)), tenant.AliasesMax, "aliases of one consumer"); err != nil {
 		return err
@@ -98,13 +87,13 @@ func (s *aliasService) checkNewAlias(ctx context.Context, actor *caller, name, a
 	if err := actor.checkCanCreate(actor.consumers.Get(id).Len(), consumersMax, "consumers and aliases"); err != nil {
 		return err
 	}
-	if err := s.requireFeature(ctx, presence.ConsumerAliases); err != nil {
+	if err := s.requireFeature(ctx, presence.RenameLocks); err != nil {
 		return err
 	}
 	if used, err := s.hasRecords(ctx, id, alias); err != nil {
 		return err
 	} else if used {
-		return taken("has records, which an alias would hide")
+		return nameTaken(alias, hasRecords)
 	}
 	if actor.declared(id, name) != nil {
 		return nil
@@ -127,7 +116,8 @@ func (s *aliasService) hasRecords(ctx context.Context, id claim.TenantID, consum
 	return len(page.Records) > 0 || page.Cursor != nil, nil
 }
 
-// RemoveAlias frees a name. Its row stays, like that of a deleted consumer.
+// RemoveAlias makes the server reject claims under a name. The row still points to the consumer, so
+// that running attempts can finish, and so that the name does not become a separate consumer unasked.
 func (s *aliasService) RemoveAlias(ctx context.Context, m *warifuv1.RemoveAliasRequest) (*warifuv1.RemoveAliasResponse, error) {
 	actor, err := s.aliasCaller(ctx, m)
 	if err != nil {
@@ -140,17 +130,14 @@ func (s *aliasService) RemoveAlias(ctx context.Context, m *warifuv1.RemoveAliasR
 	if before.AliasOf == "" {
 		return nil, errNoAlias
 	}
-	then := "runs events again that " + before.AliasOf + " has completed"
-	if actor.tenant.StrictConsumers {
-		then = "has its claims rejected"
-	}
 	res := &warifuv1.RemoveAliasResponse{Consequence: &warifuv1.Consequence{Notes: []string{
-		fmt.Sprintf("a worker that still uses the name %s cannot complete its grants, and %s", before.Name, then),
+		fmt.Sprintf("a worker that still uses the name %s has its claims rejected, until the name is added again or declared as a separate consumer", before.Name),
 	}}}
 	if m.GetChange().GetDryRun() {
 		return res, nil
 	}
-	row := retired(&before)
+	row := before
+	row.AliasRemoved = true
 	err = s.apply(ctx, registry.Change{
 		ID: change, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
 		Audit: []registry.AuditEntry{actor.auditEntry("alias.remove", before.AliasOf, m.GetChange(), aliasMessage(&before), nil)},

@@ -77,6 +77,9 @@ func (m *merge) putConsumer(row *registry.Consumer) {
 		rows.Delete(row.Name)
 		return
 	}
+	if row.AliasRemoved { // an administrator may reuse the name, like that of a deleted consumer
+		row = new(retired(row))
+	}
 	rows.Set(row.Name, row)
 	if row.AliasOf != "" {
 		of := consumerName{row.Tenant, row.AliasOf}

@@ -20,6 +20,8 @@ const (
 	// EncryptedWebhooks is reported only by a server that has a key-encryption key.
 	EncryptedWebhooks
 	ClaimFileEncodings
+	// RenameLocks implies ConsumerAliases. The server's inserts take the lock for which a rename waits.
+	RenameLocks
 
 	// Supported is what version 0.1.0 supports.
 	//
@@ -29,12 +31,13 @@ const (
 
 // Current returns what this release supports. It is no constant, because its value grows.
 func Current() Feature {
-	return ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings
+	return ConsumerAliases | GroupBindings | TenantWebhooks | EncryptedWebhooks | ClaimFileEncodings | RenameLocks
 }
 
 var featureNames = map[Feature]string{
 	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
 	ClaimFileEncodings: "claim files with a declared encoding",
+	RenameLocks:        "consumer aliases that are added while claims run",
 	EncryptedWebhooks:  "encrypted webhooks, which need seal_key_files",
 }
 

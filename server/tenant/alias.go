@@ -18,6 +18,11 @@ func (t *Tenant) StoredName(name string) string {
 	return name
 }
 
+// RemovedAlias returns the stored name that a removed alias stood for.
+func (t *Tenant) RemovedAlias(alias string) (stored string, removed bool) {
+	return t.removedAliases.Lookup(alias)
+}
+
 // HasAliases reports whether any of the tenant's consumers has an alias.
 func (t *Tenant) HasAliases() bool { return t.storedNames.Len() > 0 }
 
@@ -28,6 +33,7 @@ func (t *Tenant) addAlias(alias, stored string) {
 }
 
 func (t *Tenant) removeAlias(alias string) {
+	t.removedAliases.Delete(alias)
 	stored, ok := t.storedNames.Lookup(alias)
 	if !ok {
 		return

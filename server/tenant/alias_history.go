@@ -2,10 +2,10 @@ package tenant
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -41,7 +41,8 @@ func (h aliasHistory) lost(all *registry.Changes) (rows []registry.Consumer) {
 		hasTenant := slices.ContainsFunc(all.Tenants, func(t registry.Tenant) bool {
 			return t.ID == row.Tenant && t.Created <= row.Updated && !t.Deleted && t.State < registry.TenantDeleting
 		})
-		if hasTenant && current.AliasOf != row.AliasOf && (!exists || precedes(&current, &row)) {
+		differs := current.AliasOf != row.AliasOf || current.AliasRemoved != row.AliasRemoved
+		if hasTenant && differs && (!exists || precedes(&current, &row)) {
 			row.Head, row.DataKeys = current.Head, current.DataKeys
 			rows = append(rows, row)
 		}
@@ -52,27 +53,25 @@ func (h aliasHistory) lost(all *registry.Changes) (rows []registry.Consumer) {
 // writeBackAlias stores a row that lost returned. If the name has got records since the loss, an alias
 // would hide them. The name then stays a separate consumer, and a finding tells the tenant.
 func (s *Syncer) writeBackAlias(ctx context.Context, row registry.Consumer) error {
-	c := registry.Change{ID: registry.NewID()}
+	apply := func(c registry.Change, entry registry.AuditEntry) error {
+		c.Consumers, c.Audit = []registry.Write[registry.Consumer]{registry.Put(row)}, []registry.AuditEntry{entry}
+		_, err := s.cfg.Registry.Apply(ctx, c)
+		return err
+	}
 	entry := registry.AuditEntry{
 		Tenant: row.Tenant, Actor: "warifu", Action: "alias.add", Target: row.AliasOf, Reason: "a failover or restore lost the alias " + row.Name,
 	}
-	if row.AliasOf == "" {
+	if row.AliasOf == "" || row.AliasRemoved {
 		entry.Action, entry.Target, entry.Reason = "alias.remove", row.Name, "a failover or restore lost the removal of this alias"
-	} else if s.cfg.List != nil {
-		page, err := s.cfg.List(ctx, storage.List{Tenant: row.Tenant, Consumer: row.Name, Limit: 1})
-		if err != nil {
-			return err
-		}
-		if len(page.Records) > 0 || page.Cursor != nil {
-			entry.Action, entry.Reason = "alias.remove", entry.Reason+", which now has records of its own"
-			c.Findings = append(c.Findings, registry.Put(registry.Finding{
-				ID: c.ID, Tenant: row.Tenant, Kind: "alias_lost", State: registry.FindingOpen, Consumer: row.Name,
-				Details: fmt.Appendf(nil, `{"alias_of":%q}`, row.AliasOf),
-			}))
-			row.AliasOf, row.OnUnavailable = "", registry.FailClosed
-		}
 	}
-	c.Consumers, c.Audit = []registry.Write[registry.Consumer]{registry.Put(row)}, []registry.AuditEntry{entry}
-	_, err := s.cfg.Registry.Apply(ctx, c)
-	return err
+	if err := apply(registry.Change{ID: registry.NewID()}, entry); !errors.Is(err, registry.ErrHasRecords) {
+		return err
+	}
+	finding := registry.Finding{
+		ID: registry.NewID(), Tenant: row.Tenant, Kind: "alias_lost", State: registry.FindingOpen, Consumer: row.Name,
+		Details: fmt.Appendf(nil, `{"alias_of":%q}`, row.AliasOf),
+	}
+	entry.Action, entry.Reason = "alias.remove", entry.Reason+", which now has records of its own"
+	row.AliasOf, row.AliasRemoved, row.OnUnavailable = "", false, registry.FailClosed
+	return apply(registry.Change{ID: finding.ID, Findings: []registry.Write[registry.Finding]{registry.Put(finding)}}, entry)
 }

@@ -114,7 +114,8 @@ type Consumer struct {
 	// retired marks a deleted consumer, which has the default policy but keeps its History.
 	retired bool
 	// aliasOf marks the row of an alias, which has no policy.
-	aliasOf string
+	aliasOf      string
+	aliasRemoved bool
 }
 
 // newConsumer fills in the defaults and returns every rule that c breaks.

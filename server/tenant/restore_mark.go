@@ -199,6 +199,7 @@ func (t *Tenant) withConsumersOf(from *Tenant, r Restored, marks []string) *Tena
 	out := *t
 	out.fallback, out.marks = t.fallback.withRestore(r), marks
 	out.consumers, out.storedNames, out.aliases = from.consumers.Clone(), from.storedNames.Clone(), from.aliases.Clone()
+	out.removedAliases = from.removedAliases.Clone()
 	return &out
 }
 

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage"
-	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -83,6 +81,20 @@ func TestAliasesSurviveARollback(t *testing.T) {
 	}
 }
 
+func TestLostRemovalOfAnAliasIsWrittenBack(t *testing.T) {
+	t.Parallel()
+	withSyncer(t, nil, func(w *syncFixture) {
+		w.addShop()
+		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old"})
+		restore := w.registry.Backup()
+		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old", AliasRemoved: true})
+		restore()
+		if w.wait(10 * time.Second); !w.storedConsumer("new").AliasRemoved {
+			t.Error("the removal was not written back")
+		}
+	})
+}
+
 func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 	t.Parallel()
 	rows := &readOnly{}
@@ -102,15 +114,21 @@ func TestLostAliasAppliesWhileItCannotBeWrittenBack(t *testing.T) {
 	})
 }
 
+// namesWithRecords refuses every alias, as a store does if the name has records.
+type namesWithRecords struct{ registry.Registry }
+
+func (r namesWithRecords) Apply(ctx context.Context, c registry.Change) (registry.Applied, error) {
+	if slices.ContainsFunc(c.Consumers, func(w registry.Write[registry.Consumer]) bool { return w.Row.AliasOf != "" }) {
+		return registry.Applied{}, registry.ErrHasRecords
+	}
+	return r.Registry.Apply(ctx, c)
+}
+
 // Records already exist under the name "new", and the alias would hide them. The server records
 // a finding for the operator instead.
 func TestLostAliasIsNotWrittenBackOverRecords(t *testing.T) {
 	t.Parallel()
-	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) {
-		cfg.List = func(context.Context, storage.List) (storage.Page, error) {
-			return storage.Page{Records: make([]claim.Record, 1)}, nil
-		}
-	}, func(w *syncFixture) {
+	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { cfg.Registry = namesWithRecords{cfg.Registry} }, func(w *syncFixture) {
 		w.addShop()
 		restore := w.registry.Backup()
 		w.putConsumer(registry.Consumer{Name: "new", AliasOf: "old", OnUnavailable: registry.PolicyOfAlias, Retired: true})

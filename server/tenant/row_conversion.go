@@ -34,7 +34,7 @@ func PolicyVersion(row *registry.Consumer, r Restored) string {
 // rowConsumer returns the policy of a row, or every rule that the row breaks.
 func rowConsumer(row *registry.Consumer) (*Consumer, []error) {
 	if row.AliasOf != "" {
-		return &Consumer{aliasOf: row.AliasOf}, nil
+		return &Consumer{aliasOf: row.AliasOf, aliasRemoved: row.AliasRemoved}, nil
 	}
 	config := rowConfig(row)
 	c, errs := newConsumer(&config)

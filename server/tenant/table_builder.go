@@ -321,6 +321,9 @@ func (rows *tenantRows) build(previous *Tenant, r Restored, marks []string) *Ten
 		switch c, exists := rows.consumers[name]; {
 		case !exists:
 			t.consumers.Delete(name)
+		case c != nil && c.aliasRemoved:
+			t.consumers.Delete(name)
+			t.removedAliases.Set(name, c.aliasOf)
 		case c != nil && c.aliasOf != "":
 			t.consumers.Delete(name)
 			t.addAlias(name, c.aliasOf)

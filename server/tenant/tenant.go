@@ -26,6 +26,9 @@ var (
 	// ErrUnknownConsumer means that the consumer is not declared, and the tenant is strict: it
 	// accepts only declared consumers. Declare it, or correct the name.
 	ErrUnknownConsumer = errors.New("the tenant accepts only declared consumers")
+	// ErrRemovedAlias means that the name was an alias. As a separate consumer, it would run the
+	// completed events of the other one again.
+	ErrRemovedAlias = errors.New("the consumer name is a removed alias")
 	// ErrFaultyConsumer means that the consumer's stored policy is invalid. Claims fail until it is
 	// corrected, because falling back to another policy would be unsafe.
 	ErrFaultyConsumer = errors.New("the consumer's stored policy is invalid")
@@ -71,6 +74,8 @@ type Tenant struct {
 
 	storedNames cowmap.Map[string, string]   // by alias
 	aliases     cowmap.Map[string, []string] // by stored name
+	// removedAliases has the stored name that each removed alias stood for.
+	removedAliases cowmap.Map[string, string]
 
 	marks []string // the IDs of the restore marks that the policies reflect; nil unless a Syncer loaded them
 }
@@ -98,7 +103,7 @@ func (t *Tenant) acceptsKeys() bool {
 
 // Consumer returns a consumer's effective policy and whether the consumer is declared. An
 // undeclared consumer gets the default policy, or ErrUnknownConsumer if the tenant is strict. An
-// invalid policy yields ErrFaultyConsumer. It does not allocate.
+// invalid policy yields ErrFaultyConsumer, and a removed alias ErrRemovedAlias. It does not allocate.
 func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
 	if c, ok := t.consumers.Lookup(t.StoredName(name)); ok {
 		if c == nil {
@@ -110,6 +115,9 @@ func (t *Tenant) Consumer(name string) (c *Consumer, declared bool, err error) {
 		if !t.Strict {
 			return c, false, nil
 		}
+	}
+	if _, removed := t.removedAliases.Lookup(name); removed {
+		return nil, false, ErrRemovedAlias
 	}
 	if t.Strict {
 		return nil, false, ErrUnknownConsumer

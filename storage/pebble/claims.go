@@ -76,9 +76,11 @@ func (s *Store) insertAbsent(ks *keyset, reqs []claim.Request, found []storage.F
 	return b
 }
 
-// insert stores a new record, unless its event is too old or the disk is full.
+// insert stores a new record, unless its name was just renamed, its event is too old or the disk is full.
 func (s *Store) insert(b *builder, key []byte, r *claim.Request, f *storage.Found, at storetime.Reading) {
 	switch {
+	case s.recentWrites.aliases.outdated(r):
+		f.Err = storage.ErrOutdated
 	case b.now >= r.InsertBefore && at.Suspect():
 		f.Err = storage.ErrClockSuspect
 	case b.now >= r.InsertBefore: // too old: it stays absent

@@ -199,9 +199,22 @@ func (s registryStore) commitChange(ctx context.Context, p *registry.Prepared) (
 	case done != nil:
 		return *done, func() error { return s.waitDurable(ctx, s.latestCommit(nil)) }, nil
 	}
-	s.recentWrites.add(next)
-	wait, err := s.write(ctx, func(b *builder) { putChange(b, p, w, next) })
+	wait, err := s.writeChange(ctx, p, w, next)
 	return w.Next, wait, err
+}
+
+// writeChange commits the rows that Plan returned, unless one would hide records behind an alias.
+func (s registryStore) writeChange(ctx context.Context, p *registry.Prepared, w *registry.World, next []registry.Next) (wait func() error, err error) {
+	aliases := registry.AliasChanges(next)
+	undo := s.recentWrites.aliases.publish(aliases)
+	if err = s.checkNewAliases(ctx, aliases); err == nil {
+		s.recentWrites.add(next)
+		wait, err = s.write(ctx, func(b *builder) { putChange(b, p, w, next) })
+	}
+	if err != nil {
+		undo()
+	}
+	return wait, err
 }
 
 func (s registryStore) readPlanInput(p *registry.Prepared) (*registry.World, error) {

@@ -19,6 +19,7 @@ type recentWrites struct {
 	started bool
 	after   registry.Revision // every write after this revision is listed
 	writes  []recentWrite     // oldest first
+	aliases changedAliases    // kept from Open on, and read without the lock
 }
 
 type recentWrite struct {
@@ -83,7 +84,7 @@ func (s registryStore) scanRows(ctx context.Context, c *registry.Changes, since 
 	})
 	if err == nil && !s.recentWrites.started {
 		// Not the registry's revision: a cache loads from its newest row, which may be much older.
-		s.recentWrites = recentWrites{started: true, after: newest}
+		s.recentWrites.started, s.recentWrites.after = true, newest
 	}
 	return err
 }

@@ -189,6 +189,8 @@ type Consumer struct {
 	Retired bool `json:"retired,omitempty"`
 	// AliasOf, if set, is the consumer whose records and policy this name refers to.
 	AliasOf string `json:"alias_of,omitempty"`
+	// AliasRemoved means that the alias accepts no more claims, until the name is declared or added again.
+	AliasRemoved bool `json:"alias_removed,omitempty"`
 
 	Note string `json:"note,omitempty"`
 	// Labels are sorted tags for use by clients. No decision depends on them.

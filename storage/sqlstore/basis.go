@@ -49,7 +49,8 @@ func (a *basisArrays) add(key *claim.Key, b *claim.Basis) {
 }
 
 // guard adds the check to a transaction's statements. On PostgreSQL it comes last, so that it sees
-// a mark that was set while they waited. CockroachDB commits faster if a write is last.
+// a mark or an alias that was set while they waited.
+// CockroachDB commits faster if a write is last.
 func (a *basisArrays) guard(d Dialect, queries []query) []query {
 	if a.last == nil {
 		return queries

@@ -70,7 +70,7 @@ func (s *Store) insert(ctx context.Context, k *keyArrays, results *batchResults,
 		clear(results.items) // discard the results of an earlier try
 		rd = s.newRecordReader(k, t.bounds, results)
 		insert := query{sql: sqlInsert, args: clockArgs(t.bounds, rest...), row: readRow}
-		return basisOf(reqs).guard(s.dialect, append([]query{insert}, cs.putBodies(k, t.bounds)...))
+		return s.excludeRenames(reqs, basisOf(reqs).guard(s.dialect, append([]query{insert}, cs.putBodies(k, t.bounds)...)))
 	})
 	if err != nil {
 		return err

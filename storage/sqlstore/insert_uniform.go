@@ -50,6 +50,7 @@ func uniformArgs(k *keyArrays, reqs []claim.Request) []any {
 		interval(first.Policy.Window), interval(first.Policy.Retention), interval(first.Policy.HoldMax),
 		hold, int64(first.Policy.AttemptsMax), int64(first.Policy.ResultBytesMax),
 		k.shard, k.event, attempts, digestsOf(k, reqs), events, before, historiesOf(k, reqs),
+		nameLock(first.Key.Tenant, first.Key.Consumer),
 	}
 }
 

@@ -108,6 +108,14 @@ func (s registryStore) Apply(ctx context.Context, c registry.Change) (registry.A
 			return abortError{errAlreadyApplied}
 		}
 		applied = w.Next
+		for _, a := range registry.AliasChanges(next) {
+			if a.AliasOf == "" {
+				continue
+			}
+			if err := s.checkNewAlias(ctx, tx, a); err != nil {
+				return err
+			}
+		}
 		return s.put(ctx, tx, p, w, next)
 	})
 	if err != nil && !errors.Is(err, errAlreadyApplied) {

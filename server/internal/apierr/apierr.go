@@ -65,6 +65,8 @@ var rows = []row{
 		"too many requests are queued; nothing was applied; retry after retry_after"},
 	{tenant.ErrUnknownConsumer, warifuv1.Reason_REASON_UNKNOWN_CONSUMER, false,
 		"the tenant accepts only declared consumers; declare this consumer or correct its name"},
+	{tenant.ErrRemovedAlias, warifuv1.Reason_REASON_UNKNOWN_CONSUMER, false,
+		"this name was an alias and has been removed; use the consumer's current name, add the alias again, or declare the name as a separate consumer"},
 	{tenant.ErrFaultyConsumer, warifuv1.Reason_REASON_PRECONDITION, false,
 		"the consumer's stored policy is invalid; nothing was applied; a tenant administrator must update it"},
 	{context.DeadlineExceeded, warifuv1.Reason_REASON_DEADLINE_EXCEEDED, false,

@@ -34,7 +34,7 @@ var sentinels = map[string]error{
 	"storage.ErrCursor": storage.ErrCursor, "storage.ErrKeySeen": storage.ErrKeySeen,
 	"storage.ErrBusy": storage.ErrBusy, "storage.ErrNotDurable": storage.ErrNotDurable, "storage.ErrOutdated": storage.ErrOutdated,
 	"arbiter.ErrOverloaded": arbiter.ErrOverloaded, "arbiter.ErrNotSent": arbiter.ErrNotSent,
-	"tenant.ErrUnknownConsumer": tenant.ErrUnknownConsumer, "tenant.ErrFaultyConsumer": tenant.ErrFaultyConsumer,
+	"tenant.ErrUnknownConsumer": tenant.ErrUnknownConsumer, "tenant.ErrFaultyConsumer": tenant.ErrFaultyConsumer, "tenant.ErrRemovedAlias": tenant.ErrRemovedAlias,
 }
 
 // startupErrors occur only while a server starts or stops, so no API call returns them.

@@ -90,14 +90,21 @@ func (v *Validator) Key(consumer, eventID string) (claim.Key, *fault.Fault) {
 		if !v.Principal.Consumer(consumer) {
 			return claim.Key{}, OtherConsumer(v.Principal)
 		}
-		c, _, err := v.Tenant.Consumer(consumer)
+		name := consumer
+		if stored, removed := v.Tenant.RemovedAlias(consumer); removed && v.PostGrant {
+			// The grant's record is still the consumer's, but the alias no longer gives a key access to it.
+			if name = stored; !v.Principal.Consumer(stored) {
+				return claim.Key{}, OtherConsumer(v.Principal)
+			}
+		}
+		c, _, err := v.Tenant.Consumer(name)
 		if err != nil && !v.PostGrant {
 			return claim.Key{}, apierr.ForWrite(err)
 		}
 		if err != nil {
 			c = v.Tenant.Fallback()
 		}
-		v.name, v.stored, v.consumer = consumer, v.Tenant.StoredName(consumer), c
+		v.name, v.stored, v.consumer = consumer, v.Tenant.StoredName(name), c
 		v.basis = v.Tenant.Basis(consumer)
 	}
 	if !ValidEventID(eventID) {

@@ -1,14 +1,15 @@
 -- The optimistic insert for a uniform batch. It returns only the number of inserted rows. Unnesting the
 -- arrays side by side keeps their key order without an intermediate table. Omitting ON CONFLICT
 -- would be faster, but each duplicate would then write its event ID to PostgreSQL's error log.
--- The time arrays are empty if no event has a time.
+-- The time arrays are empty if no event has a time. alias.go explains the lock.
 -- only: the gain was measured on PostgreSQL alone.
 WITH
   t AS MATERIALIZED (
     SELECT
       $3::INT8 AS tenant_id, $4::TEXT AS consumer, h.at, h.dated, (extract(epoch FROM h.at) * 1000000)::INT8 AS fence,
       h.dated + $5::INTERVAL AS lease_until, h.dated + greatest($8::INTERVAL, $5::INTERVAL) AS hold_until,
-      greatest(h.dated + $7::INTERVAL, h.dated + $5::INTERVAL + $6::INTERVAL) AS expires_at
+      greatest(h.dated + $7::INTERVAL, h.dated + $5::INTERVAL + $6::INTERVAL) AS expires_at,
+      pg_advisory_xact_lock_shared($19::INT8) AS name_lock
     FROM
       (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
               coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS h

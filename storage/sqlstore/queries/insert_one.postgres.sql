@@ -14,7 +14,8 @@ SELECT
   $9::INT2 = 1, $10::INT8, $6::INTERVAL, $7::INTERVAL, $8::INTERVAL, $11::INT8,
   0, 0, '', NULL, NULL, NULL, 0, $18::BYTEA
 FROM (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
-             coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated OFFSET 0) AS t
+             coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated,
+             pg_advisory_xact_lock_shared($19::INT8) AS name_lock OFFSET 0) AS t
 WHERE $17::TIMESTAMPTZ IS NULL OR t.at < $17::TIMESTAMPTZ
 ON CONFLICT (shard, tenant_id, consumer, event_id) DO NOTHING
 RETURNING 1::INT8, fence, now()
