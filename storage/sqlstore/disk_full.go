@@ -24,8 +24,8 @@ const (
 	fullPause = time.Second
 	// fullReportedFor is how long Ready reports a full disk if no later insert settles the question.
 	fullReportedFor = time.Minute
-	// spaceProbeRows is enough to fill several pages of the table and its indexes.
-	spaceProbeRows = 256
+	// spaceProbeRows is more than fit in one page, and too few to start an autovacuum.
+	spaceProbeRows = 48
 )
 
 // diskStatus remembers the latest insert that found the disk full. The zero value knows of none.

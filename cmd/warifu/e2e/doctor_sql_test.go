@@ -87,8 +87,8 @@ func TestDoctorPassesAHealthyDatabase(t *testing.T) {
 			t.Errorf("%s: %+v, want ok with %q", check, got, detail)
 		}
 	}
-	if len(found) != 15 { // the 11 above and 4 others
-		t.Errorf("%d findings, want 15: %+v", len(found), found)
+	if len(found) != 16 { // the 11 above and 5 others
+		t.Errorf("%d findings, want 16: %+v", len(found), found)
 	}
 	f.write("warifu.yaml", "store_file: "+f.write("store.url", url)+"\nstore_isolation: serializable\n")
 	if got := f.doctor(0, "--config", f.path("warifu.yaml"))["isolation"]; !strings.Contains(got.Detail, "serializable") {
