@@ -31,7 +31,7 @@ func TestInvalidConfigurationKeepsPasswordsSecret(t *testing.T) {
 	}
 	for _, args := range []string{
 		"--nope", "amqp://u:SECRET@h", "--workers 0", "--table a;b", "--lease 1s", "--broker-file missing", "--broker x --broker-file y",
-		"--database mysql://u:SECRET@h", "--database postgres://u:SECRET%@h",
+		"--database mysql://u:SECRET@h", "--database postgres://u:SECRET%@h", "--database postgres://u:SECRET@db.invalid/shop",
 		"--broker u:SECRET@h", "--broker http://u:SECRET@h", "--broker kafka://", "--broker kafka://a,", "--broker kafka://u:SECRET@h?sasl=gssapi",
 		"--broker amqp://u:SECRET/x@h", "--broker amqp://u:SECRET#x@h", "--broker amqp://u:SECRET@h?exchagne=x", "--broker amqp://h?exchange=a;b",
 		"--broker amqp://a,b", "--broker amqp10://h?x=1", "--broker redis://u:SECRET@h/x", "--broker nats://h?creds=missing",

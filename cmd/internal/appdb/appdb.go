@@ -7,6 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/warifu/warifu/cmd/internal/dbtls"
 )
 
 var (
@@ -34,6 +36,9 @@ func ParseURL(address string) (*pgxpool.Config, error) {
 	// After an unescaped @, the rest of the password becomes the host, which a lookup would reveal.
 	if host := cfg.ConnConfig.Host; strings.Index(host, "@") > 0 && !strings.HasPrefix(host, "/") {
 		return nil, ErrInvalid
+	}
+	if err := dbtls.Check(address); err != nil {
+		return nil, err
 	}
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	return cfg, nil

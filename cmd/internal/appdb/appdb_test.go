@@ -5,18 +5,21 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/warifu/warifu/cmd/internal/dbtls"
 )
 
 func TestParseURLAcceptsOnlyWellFormedPostgresURLs(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]error{
-		"postgres://u@h/app":                   nil,
-		"postgresql://u@h/app":                 nil,
-		"cockroach://u@h/app?pool_max_conns=2": nil,
-		"postgres":                             ErrScheme,
-		"mysql://u:SECRET@h/app":               ErrScheme,
-		"postgres://u:SECRET%@h/app":           ErrInvalid,
-		"postgres://u:SEC@RET@h/app":           ErrInvalid,
+		"postgres://u@localhost/app":                           nil,
+		"postgresql://u@h/app?sslaccept=strict":                nil,
+		"cockroach://u@h/app?pool_max_conns=2&sslmode=disable": nil,
+		"postgres://u:SECRET@h/app":                            dbtls.ErrNoMode,
+		"postgres":                                             ErrScheme,
+		"mysql://u:SECRET@h/app":                               ErrScheme,
+		"postgres://u:SECRET%@h/app":                           ErrInvalid,
+		"postgres://u:SEC@RET@h/app":                           ErrInvalid,
 	} {
 		cfg, err := ParseURL(address)
 		if !errors.Is(err, want) {

@@ -146,9 +146,9 @@ func TestNoCommandPrintsTheStorePasswordEvenInErrors(t *testing.T) {
 			}
 		}
 	}
-	f.write("print.yaml", "store: postgres://u:"+clitest.EscapedPassword+"@h/x\n")
+	f.write("print.yaml", "store: postgres://u:"+clitest.EscapedPassword+"@localhost/x\n")
 	printed := f.warifu("config", "print", "--effective", "--config", f.path("print.yaml"))
-	printed.Want(t, 0, "store: postgres://u:xxxxx@h/x", "")
+	printed.Want(t, 0, "store: postgres://u:xxxxx@localhost/x", "")
 	printed.WantNoPassword(t)
 }
 

@@ -75,7 +75,7 @@ func TestHugeFilesAreRejectedUnread(t *testing.T) {
 func TestEffectiveConfigurationLoadsAgain(t *testing.T) {
 	t.Parallel()
 	f := newWorkDir(t)
-	for _, store := range []string{"", "pebble:/srv/warifu", "postgres://db.invalid/warifu"} {
+	for _, store := range []string{"", "pebble:/srv/warifu", "postgres://db.invalid/warifu?sslmode=require"} {
 		first := f.warifu("config", "print", "--effective", "--store", store, "--quota-bytes", "10GiB")
 		first.Want(t, exit.OK, "10GiB", "")
 		for name, text := range fileEncodings(t, first.Stdout) {

@@ -90,7 +90,7 @@ func TestSweepGraceAndPeriodAreRangeChecked(t *testing.T) {
 		{[]string{"--sweep-grace", "1s"}, true}, {[]string{"--sweep-grace", "999ms"}, false}, {[]string{"--sweep-grace", "31d"}, false},
 		{[]string{"--sweep-period", "1s"}, true}, {[]string{"--sweep-period", "0s"}, false}, {[]string{"--sweep-period", "2h"}, false},
 		// A SQL store needs a grace of at least one hour.
-		{[]string{"--store", "postgres://u@h/d", "--sweep-grace", "1h"}, true}, {[]string{"--store", "postgres://u@h/d", "--sweep-grace", "59m"}, false},
+		{[]string{"--store", "postgres://u@h/d?sslmode=require", "--sweep-grace", "1h"}, true}, {[]string{"--store", "postgres://u@h/d?sslmode=require", "--sweep-grace", "59m"}, false},
 	} {
 		got := newWorkDir(t).warifu(append([]string{"config", "print", "--effective"}, row.args...)...)
 		if want := map[bool]int{true: exit.OK, false: exit.Usage}[row.ok]; got.Code != want {

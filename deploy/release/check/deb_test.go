@@ -29,7 +29,7 @@ func TestDebDeduplicatesOnTheEmbeddedStore(t *testing.T) {
 func TestDebDeduplicatesOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	m := installDeb(t)
-	m.instructions = strings.Replace(m.instructions, "postgres://warifu@db.example.com/warifu", "'"+testdb.Database(t)+"'", 1)
+	m.instructions = strings.Replace(m.instructions, "'postgres://warifu@db.example.com/warifu?sslmode=verify-full'", "'"+testdb.Database(t)+"'", 1)
 	for _, command := range []string{"rm", "warifu init", "chown"} {
 		m.sudo(t, command)
 	}

@@ -58,13 +58,22 @@ type Config struct {
 
 // Load reads and validates the configuration, and reports all errors together.
 func Load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string) (*Config, error) {
+	return load(sys, flags, defaultOf, ParseTarget)
+}
+
+// LoadOffline is Load for a command that never connects to the store, and so needs no sslmode.
+func LoadOffline(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string) (*Config, error) {
+	return load(sys, flags, defaultOf, parseLocation)
+}
+
+func load(sys *system.System, flags *pflag.FlagSet, defaultOf func(Setting) string, parse targetParser) (*Config, error) {
 	written, err := readLayers(sys, flags, defaultOf)
 	c := &Config{raw: written}
 	if err == nil {
 		err = written.decode(c)
 	}
 	if err == nil {
-		err = errors.Join(c.validate(), c.validateStore(), c.validateServing(), c.validateWebhook(), c.validateSweep(), c.validateBackups(), c.validateConsole())
+		err = errors.Join(c.validate(), c.validateStore(parse), c.validateServing(), c.validateWebhook(), c.validateSweep(), c.validateBackups(), c.validateConsole())
 	}
 	if err != nil {
 		return nil, exit.With(exit.Usage, fmt.Errorf("configuration: %w", err))

@@ -37,8 +37,8 @@ const (
 const memoryLimitMin = 128 << 20
 
 // validateStore checks the store settings and sets c.target.
-func (c *Config) validateStore() error {
-	errs := validationErrors{c.resolveTarget()}
+func (c *Config) validateStore(parse targetParser) error {
+	errs := validationErrors{c.resolveTarget(parse)}
 	for key, n := range map[string]int32{"store_conns": c.Conns, "store_sweep_conns": c.SweepConns} {
 		if n < 1 || n > connsMax {
 			errs.addf(key, "must be between 1 and %d, not %d", connsMax, n)
@@ -74,7 +74,9 @@ func (c *Config) NamesStore() bool {
 	return c.Store != "" || c.StoreFile != "" || c.raw["data"].isSet()
 }
 
-func (c *Config) resolveTarget() error {
+type targetParser func(name string) (Target, error)
+
+func (c *Config) resolveTarget(parse targetParser) error {
 	name := c.Store
 	if c.StoreFile != "" {
 		var err error
@@ -90,7 +92,7 @@ func (c *Config) resolveTarget() error {
 		return nil
 	}
 	var err error
-	if c.target, err = ParseTarget(name); err != nil {
+	if c.target, err = parse(name); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
 	c.target = c.target.From(c.StoreFile)

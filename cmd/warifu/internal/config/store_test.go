@@ -23,7 +23,7 @@ func secretFile(t *testing.T, text string) string {
 // the data directory. Flags override variables, which override the YAML file.
 func TestStoreTargetComesFromTheHighestPrioritySource(t *testing.T) {
 	t.Parallel()
-	const db, other = "postgres://u:pw@h/x", "cockroach://u@h/y"
+	const db, other = "postgres://u:pw@localhost/x", "cockroach://u@h/y?sslmode=require"
 	file := secretFile(t, other+"\n")
 	for _, c := range []struct {
 		name, yaml string
@@ -60,13 +60,13 @@ func TestStoreTargetComesFromTheHighestPrioritySource(t *testing.T) {
 func TestStoreSettingsFromAllSourcesReachTheSQLConfig(t *testing.T) {
 	t.Parallel()
 	c, err := loadConfig(t, "store_conns: 7\nfilter_memory: 2 GiB\nstore_isolation: read committed\n",
-		[]string{"WARIFU_STORE_SWEEP_CONNS=3", "WARIFU_STORE=postgres://h/x"},
+		[]string{"WARIFU_STORE_SWEEP_CONNS=3", "WARIFU_STORE=postgres://localhost/x"},
 		[]string{"--store-timeout", "2s", "--filter", "off", "--store-connect-timeout", "3s", "--store-acquire-timeout", "40ms"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := c.SQLConfig(nil)
-	if got.URL != "postgres://h/x" || got.Conns != 7 || got.SweepConns != 3 || got.Isolation != "read committed" ||
+	if got.URL != "postgres://localhost/x" || got.Conns != 7 || got.SweepConns != 3 || got.Isolation != "read committed" ||
 		got.CallTimeout != 2*time.Second || got.ConnectTimeout != 3*time.Second || got.AcquireTimeout != 40*time.Millisecond {
 		t.Errorf("SQL config = %+v, want the values set in the file, environment and flags", got)
 	}
@@ -84,14 +84,15 @@ func TestInvalidStoreSettingsAreRejectedWithoutThePassword(t *testing.T) {
 	}{
 		{"UnknownScheme", "store: mysql://u:pw@h/x\n", nil, []string{"store: must be pebble:DIR"}},
 		{"NotEscaped", "store: postgres://u:pw@pw@h/x\n", nil, []string{"write @ as %40"}},
+		{"RemoteWithoutSSLMode", "store: postgres://u:pw@h/x\n", nil, []string{"sslmode=verify-full"}},
 		{"NoDirectory", "store: 'pebble:'\n", nil, []string{"directory is missing"}},
 		{"StoreAndStoreFile", "store: postgres://h/x\nstore_file: f\n", nil, []string{"store and store_file are both set"}},
 		{"InvalidMaxConnsAndPooler", "store_max_conns: 2\nstore_pooler: maybe\n", nil, []string{"store_max_conns", "store_pooler"}},
 		{"NoFile", "store_file: nowhere\n", nil, []string{"store_file", "nowhere"}},
 		{"EmptyFile", "", []string{"WARIFU_STORE_FILE=" + os.DevNull}, []string{"is empty"}},
-		{"DataWithSQLStore", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@h/x"}, []string{"postgres://u:xxxxx@h/x", "data (d)"}},
+		{"DataWithSQLStore", "data: d\n", []string{"WARIFU_STORE=postgres://u:pw@localhost/x"}, []string{"postgres://u:xxxxx@localhost/x", "data (d)"}},
 		{"DataDiffersFromPebbleDirectory", "data: d\nstore: pebble:e\n", nil, []string{"pebble:e", "data (d)"}},
-		{"ExplicitDefaultDataWithSQLStore", "data: ./warifu-data\nstore: postgres://h/x\n", nil, []string{"set only one"}},
+		{"ExplicitDefaultDataWithSQLStore", "data: ./warifu-data\nstore: postgres://localhost/x\n", nil, []string{"set only one"}},
 		{
 			"EveryValueOutOfRange", "store_conns: 0\nstore_sweep_conns: 1001\nstore_isolation: snapshot\nstore_timeout: 61s\nstore_connect_timeout: 9ms\n" +
 				"store_acquire_timeout: 0s\nstore_lock_timeout: 0s\non_history_loss: ignore\nfilter: maybe\nfilter_memory: 1KiB\n", nil,

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/warifu/warifu/cmd/internal/dbtls"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
@@ -60,9 +61,17 @@ func (t Target) String() string {
 // TargetForms lists the forms that ParseTarget accepts, for messages.
 const TargetForms = "pebble:DIR, cockroach://… or postgres://…"
 
-// ParseTarget parses a store's location in one of the TargetForms. Its errors do not repeat the
-// input, which may be a mistyped URL with a password.
+// ParseTarget parses a store's location in one of the TargetForms. A remote database needs an sslmode.
+// The errors do not repeat the input, which may be a mistyped URL with a password.
 func ParseTarget(name string) (Target, error) {
+	t, err := parseLocation(name)
+	if err == nil && t.IsSQL() {
+		err = dbtls.Check(t.URL)
+	}
+	return t, err
+}
+
+func parseLocation(name string) (Target, error) {
 	if dir, ok := strings.CutPrefix(name, "pebble:"); ok {
 		if dir == "" {
 			return Target{}, errors.New("the directory is missing; use pebble:DIR")

@@ -44,7 +44,7 @@ registry data, the command keeps that data, checks only claims and plans, and re
 
 It prints one line for each case. The exit code is 1 if a case fails.`,
 		Example: `  warifu conformance --store pebble:/mnt/data/scratch
-  warifu conformance --store postgres://warifu@db.example.com/scratch --migrate`,
+  warifu conformance --store 'postgres://warifu@db.example.com/scratch?sslmode=verify-full' --migrate`,
 	}
 	cmd.Flags().StringVar(&store, "store", "", "store to test: mem, "+config.TargetForms)
 	cmd.Flags().StringVar(&storeFile, "store-file", "", "`file` with the store's URL, instead of --store")

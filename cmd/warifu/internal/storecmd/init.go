@@ -37,7 +37,7 @@ func InitCommand(sys *system.System) *cobra.Command {
 	i := &installer{sys: sys}
 	cmd := &cobra.Command{
 		Use: "init", Short: "Set up a new installation", Args: cobra.NoArgs, Long: initHelp,
-		Example: `  warifu init --store postgres://warifu@db.example.com/warifu --tenant shop
+		Example: `  warifu init --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full' --tenant shop
   warifu init --data /var/lib/warifu --dir /etc/warifu`,
 	}
 	config.BindSettings(cmd, "store", "store_file", "data")

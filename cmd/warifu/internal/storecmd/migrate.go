@@ -31,7 +31,7 @@ working on the new schema.
 
 These commands use the database in --store, or the one in the configuration of
 'warifu serve'.`,
-		Example: `  warifu migrate status --store postgres://warifu@db.example.com/warifu
+		Example: `  warifu migrate status --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'
   warifu migrate up --config /etc/warifu/config.yaml`,
 	}
 	cmd.AddCommand(newMigrateUp(sys), newMigrateStatus(sys), newMigratePrint(sys))
@@ -43,7 +43,7 @@ func newMigrateUp(sys *system.System) *cobra.Command {
 		Use: "up", Short: "Apply pending migrations", Args: cobra.NoArgs,
 		Long: `Applies pending migrations one statement at a time and lists them. You can interrupt
 the command at any point and run it again. Concurrent runs wait for each other.`,
-		Example: `  warifu migrate up --store postgres://warifu@db.example.com/warifu
+		Example: `  warifu migrate up --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'
   warifu migrate up --store-file /run/secrets/store-url`,
 	}
 	config.BindStoreFlags(cmd)
@@ -78,7 +78,7 @@ func newMigrateStatus(sys *system.System) *cobra.Command {
 		Long: `Shows the schema version and what 'warifu migrate up' would apply, and changes nothing.
 The exit code is 6 if migrations are pending. Otherwise it is 0, even if the schema is
 newer than this version of warifu.`,
-		Example: "  warifu migrate status --store postgres://warifu@db.example.com/warifu",
+		Example: "  warifu migrate status --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'",
 	}
 	config.BindStoreFlags(cmd)
 	out.Bind(cmd)
@@ -113,13 +113,21 @@ func newMigratePrint(sys *system.System) *cobra.Command {
 		Use: "print", Short: "Print pending migrations as SQL for a database administrator to run", Args: cobra.NoArgs,
 		Long: `Prints SQL that has the same effect as 'warifu migrate up'. With --all, it prints the
 whole schema without connecting, and uses only the scheme of the store's URL.`,
-		Example: `  warifu migrate print --store postgres://warifu@db.example.com/warifu
+		Example: `  warifu migrate print --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'
   warifu migrate print --all --store cockroach://db.example.com/warifu`,
 	}
 	config.BindStoreFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "print the whole schema without connecting to the database")
 	cmd.RunE = func(*cobra.Command, []string) error {
-		s, err := openSchema(cmd.Context(), sys, cmd)
+		load := config.Load
+		if all {
+			load = config.LoadOffline
+		}
+		c, err := load(sys, cmd.Flags(), config.ServeDefault)
+		if err != nil {
+			return err
+		}
+		s, err := schemaOf(cmd.Context(), sys, c)
 		if err != nil {
 			return err
 		}
@@ -147,6 +155,10 @@ func openSchema(ctx context.Context, sys *system.System, cmd *cobra.Command) (*s
 	if err != nil {
 		return nil, err
 	}
+	return schemaOf(ctx, sys, c)
+}
+
+func schemaOf(ctx context.Context, sys *system.System, c *config.Config) (*stores.Schema, error) {
 	if !c.Target().IsSQL() {
 		return nil, exit.Usagef("the embedded store in %s has no schema to migrate; pass a cockroach://… or postgres://… URL with --store", c.Target().Dir)
 	}

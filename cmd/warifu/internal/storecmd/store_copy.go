@@ -51,7 +51,7 @@ database on which 'warifu migrate up' has run.
 If the command is interrupted or fails, run it again to resume. No server starts on the
 target until the copy is verified. No server starts on the source once the copy has
 begun, unless you run 'warifu store reopen'.`,
-		Example: `  warifu store copy --from pebble:/var/lib/warifu --to postgres://warifu@db.example.com/warifu
+		Example: `  warifu store copy --from pebble:/var/lib/warifu --to 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'
   warifu store copy --from-file /run/secrets/old-store-url --to-file /run/secrets/new-store-url`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.run(cmd.Context()) },
 	}
