@@ -120,6 +120,41 @@ func TestWithdrawalKeepsTheEarlierMark(t *testing.T) {
 	}
 }
 
+func TestSettlingAMarkThatIsNotOpenFails(t *testing.T) {
+	t.Parallel()
+	in := installForRestore(t)
+	wantRefused := func(requests ...*warifuv1.AcceptRestoreRequest) {
+		t.Helper()
+		for _, m := range requests {
+			_, err := in.platformAdmin("platform").AcceptRestore(t.Context(), m)
+			mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
+		}
+	}
+	accept := func(version int64) *warifuv1.AcceptRestoreRequest {
+		return &warifuv1.AcceptRestoreRequest{Change: changeAtVersion(version)}
+	}
+	withdraw := func(version int64) *warifuv1.AcceptRestoreRequest {
+		return &warifuv1.AcceptRestoreRequest{Withdraw: changeAtVersion(version)}
+	}
+	wantRefused(accept(1), withdraw(1))
+	open := in.storeRestoreMark(provisional)
+	withdrawn := in.mustAcceptOrWithdraw(withdraw(open), warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN)
+	wantRefused(accept(open), accept(withdrawn), withdraw(withdrawn))
+	wantRefused(accept(in.acceptRestore(in.storeRestoreMark(provisional)).GetVersion()))
+}
+
+// A command that is run again with its --change-id reads the new version, and previews first.
+func TestRepeatedWithdrawalWithItsChangeIDKeepsTheEarlierMark(t *testing.T) {
+	t.Parallel()
+	in := installForRestore(t)
+	in.markRestored()
+	version, id := in.storeRestoreMark(provisional), uuid.New().String()
+	for _, dryRun := range []bool{false, true, false} {
+		change := &warifuv1.Change{Reason: "a test", ChangeId: id, ExpectedVersion: version, DryRun: dryRun}
+		version = in.mustAcceptOrWithdraw(&warifuv1.AcceptRestoreRequest{Withdraw: change}, warifuv1.RestoreState_RESTORE_STATE_OPEN)
+	}
+}
+
 // The operator can lower the margin after the mark within which events are refused. A new
 // mark has the full margin again.
 func TestAcceptanceShortensTheSkewAllowance(t *testing.T) {

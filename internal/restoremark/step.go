@@ -51,7 +51,8 @@ type Effects struct {
 
 // The reasons why Step refuses to accept or withdraw a mark.
 var (
-	ErrNoMark      = errors.New("no restore is marked, so there is nothing to accept or withdraw")
+	ErrNoMark      = errors.New("no restore is marked, so there is nothing to accept or withdraw; if the store was restored, run 'warifu restore mark'")
+	ErrSettled     = errors.New("no restore mark is open")
 	ErrClockBehind = errors.New("the store's clock is behind this server's, so it could repeat fencing tokens; correct the clocks first")
 	ErrNoPrevious  = errors.New("the mark does not record the one that it replaced, so it cannot be withdrawn; accept it with a short skew instead")
 )
@@ -66,7 +67,7 @@ func Step(m *Mark, in *Input) (Effects, error) {
 	case state == None:
 		return Effects{}, ErrNoMark
 	case state == Withdrawn, state == Accepted && in.Kind == Accept && (in.Skew == nil || m.SkewCut == claim.SkewMax-*in.Skew):
-		return Effects{}, nil
+		return Effects{}, ErrSettled
 	case in.ClockBehind:
 		return Effects{}, ErrClockBehind
 	case in.Kind == Accept:

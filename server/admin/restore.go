@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -45,7 +46,7 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 		return nil, err
 	}
 	c := &warifuv1.Consequence{}
-	if marks.Mark != nil && marks.Change == actor.changeID(m) { // a retry of an applied change
+	if marks.Mark != nil && marks.Change == actor.markChangeID(m) { // a retry of an applied change
 		c.Notes = markNotes(marks.Mark)
 		return &warifuv1.MarkRestoredResponse{Restore: restoreMessage(marks.Mark, marks.Version), Consequence: c}, nil
 	}
@@ -63,6 +64,17 @@ func (s *platformService) MarkRestored(ctx context.Context, m *warifuv1.MarkRest
 	c.Notes = markNotes(effects.Next)
 	restore, err := s.replaceMark(ctx, actor, "restore.mark", m, marks, effects.Next)
 	return &warifuv1.MarkRestoredResponse{Restore: restore, Consequence: c}, err
+}
+
+// markChangeID ignores the expected version and dry_run. A command that is run again with the same
+// change ID previews first and has read a newer version, and must not change the next mark.
+func (actor *caller) markChangeID(m changeRequest) registry.ID {
+	m = proto.CloneOf(m)
+	m.GetChange().ExpectedVersion, m.GetChange().DryRun = 0, false
+	if settlement, ok := m.(*warifuv1.AcceptRestoreRequest); ok && settlement.GetWithdraw() != nil {
+		settlement.Withdraw = m.GetChange()
+	}
+	return actor.changeID(m)
 }
 
 func (s *platformService) readMarks(ctx context.Context) (*caller, *tenant.Marks, error) {
@@ -101,7 +113,7 @@ func (s *platformService) replaceMark(ctx context.Context, actor *caller, action
 		return nil, fault.Internal(err)
 	}
 	before, after := restoreMessage(marks.Mark, marks.Version), restoreMessage(next, 0)
-	err = s.apply(ctx, registry.Change{ID: actor.changeID(m), Jobs: jobs, Audit: []registry.AuditEntry{actor.auditEntry(action, "restore", m.GetChange(), before, after)}})
+	err = s.apply(ctx, registry.Change{ID: actor.markChangeID(m), Jobs: jobs, Audit: []registry.AuditEntry{actor.auditEntry(action, "restore", m.GetChange(), before, after)}})
 	if err != nil {
 		return nil, writeFault(err)
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -12,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// AcceptRestore settles the mark, by accepting the loss or withdrawing the mark. Doing so twice has no
-// effect, except that it can change the skew.
+// AcceptRestore settles the mark, by accepting the loss or withdrawing the mark. It fails if there is
+// nothing to change, unless the request is a resend.
 func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptRestoreRequest) (*warifuv1.AcceptRestoreResponse, error) {
 	if err := validateSettlement(m); err != nil {
 		return nil, err
@@ -38,9 +39,12 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 		in.Skew = new(m.GetSkew().AsDuration())
 	}
 	effects, err := restoremark.Step(marks.Mark, in)
+	current, settled := restoreMessage(marks.Mark, marks.Version), errors.Is(err, restoremark.ErrSettled)
 	switch {
-	case marks.Change == actor.changeID(m), err == nil && effects.Next == nil:
-		return settlement(restoreMessage(marks.Mark, marks.Version)), nil
+	case marks.Change == actor.markChangeID(m), settled && isResend(m, current):
+		return settlement(current), nil
+	case settled:
+		return nil, settledFault(current)
 	case err != nil:
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, err.Error())
 	}
@@ -50,6 +54,27 @@ func (s *platformService) AcceptRestore(ctx context.Context, m *warifuv1.AcceptR
 		res.Consequence.Notes = append(res.Consequence.Notes, "a server has confirmed that commits were lost, so withdrawing this mark can repeat effects")
 	}
 	return res, err
+}
+
+// isResend reports whether a request was written before the mark was settled in the way that it asks for.
+func isResend(m *warifuv1.AcceptRestoreRequest, current *warifuv1.Restore) bool {
+	version := m.GetChange().GetExpectedVersion()
+	return 0 < version && version < current.GetVersion() && isWithdrawn(current) == (m.GetWithdraw() != nil)
+}
+
+func isWithdrawn(r *warifuv1.Restore) bool {
+	return r.GetState() == warifuv1.RestoreState_RESTORE_STATE_WITHDRAWN
+}
+
+// settledFault says who settled the mark, so that an operator who lost a response recognizes their own change.
+func settledFault(r *warifuv1.Restore) *fault.Fault {
+	how := "accepted"
+	if isWithdrawn(r) {
+		how = "withdrawn"
+	}
+	return fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf(
+		"%v: the last one was %s at %s by %s; nothing was changed; if the store was restored since then, run 'warifu restore mark'",
+		restoremark.ErrSettled, how, r.GetAcceptedAt().AsTime().Format(time.RFC3339), r.GetAcceptedBy()))
 }
 
 func validateSettlement(m *warifuv1.AcceptRestoreRequest) error {

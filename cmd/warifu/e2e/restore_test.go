@@ -31,7 +31,8 @@ func TestRestoreMarkBlocksUnknownEventsUntilAccepted(t *testing.T) {
 		t.Fatalf("claim before the mark = %q, want a grant", got)
 	}
 	restore("status").Want(t, exit.OK, "", "no restore has been marked")
-	restore("accept", "--reason", "r", "--yes").Want(t, exit.OK, "", "no restore has been marked")
+	restore("accept", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "warifu restore mark")
+	restore("withdraw", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "warifu restore mark")
 	restore("mark", "--at", "yesterday", "--reason", "r").Want(t, exit.Usage, "", "--at")
 	restore("mark", "--reason", "r").Want(t, exit.Declined, "", "REASON_RESTORED")
 	restore("mark", "--reason", "r", "--dry-run").Want(t, exit.OK, "OPEN", "nothing was changed")
@@ -53,6 +54,7 @@ func TestRestoreMarkBlocksUnknownEventsUntilAccepted(t *testing.T) {
 	restore("status", "-o", "json").Want(t, exit.OK, "RESTORE_STATE_OPEN", "")
 	restore("accept", "--reason", "compared").Want(t, exit.Declined, "", "run again")
 	restore("accept", "--reason", "compared", "--yes").Want(t, exit.OK, "ACCEPTED", "")
+	restore("accept", "--reason", "compared", "--yes").Want(t, exit.Precondition, "", "was accepted at")
 	if got := claim(attemptID(2), time.Time{}); got != "DECISION_GRANTED" {
 		t.Errorf("claim after accepting = %q, want a grant", got)
 	}

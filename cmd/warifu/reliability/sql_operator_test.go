@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+	"uuid"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -63,6 +64,7 @@ func (o *operator) tryChange(args ...string) error {
 // changeWithRetry repeats a command until it succeeds, because a server may be recovering from a fault.
 func (o *operator) changeWithRetry(args ...string) {
 	o.t.Helper()
+	args = append(args, "--change-id", uuid.New().String())
 	o.eventually("a change", func(context.Context) error { return o.tryChange(args...) })
 }
 

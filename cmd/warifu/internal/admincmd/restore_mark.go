@@ -15,8 +15,10 @@ import (
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
+	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/restoremark"
 )
 
 // RestoreCommand returns `warifu restore`. Package storecmd provides `restore from`.
@@ -33,8 +35,9 @@ event is granted only if its event_time is after the mark. Without an event_time
 claim fails as unavailable (REASON_RESTORED) until you run 'restore accept'. Events
 that are completed, held or in doubt are not affected.
 
-With on_history_loss: mark, servers set a provisional mark by themselves. The events
-that it affects wait until you run 'restore accept' or 'restore withdraw'.
+Servers that detect lost commits set a provisional mark by themselves. The events that
+it affects wait until you run 'restore accept' or 'restore withdraw'. FAIL_OPEN
+consumers run those without a record unprotected.
 
 All commands but 'from' call a server and require a platform admin key.`,
 		Example: `  warifu restore from /mnt/backups/monday --data /var/lib/warifu --reason "disk failure"
@@ -151,7 +154,8 @@ events whose records were lost may run twice. Run it after you have checked thos
 events with their producers, or if repeating them is harmless. Claims with an
 event_time up to the mark plus the skew allowance return TOO_OLD, also those that
 waited for a provisional mark. Shorten the allowance with --skew, so that events
-created just after the mark run.`,
+created just after the mark run. The command fails if no mark is open, unless it
+changes the skew of an accepted one.`,
 		Example: `  warifu restore accept --reason "checked the lost events with their producers"
   warifu restore accept --skew 2s --reason "all producers use NTP"`,
 	}
@@ -176,7 +180,8 @@ func newRestoreWithdraw(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "withdraw", Short: "Remove a restore mark because nothing was lost", Args: cobra.NoArgs,
 		Long: `Removes the latest restore mark, so the events that waited for it run. The mark that it
-replaced, if any, applies again. If records were lost after all, their events run twice.`,
+replaced, if any, applies again. If records were lost after all, their events run twice.
+The command fails if there is no mark, or if the latest one is already withdrawn.`,
 		Example: `  warifu restore withdraw --reason "all servers were stopped during the dump"`,
 	}
 	c.bindBase(sys, cmd)
@@ -190,12 +195,11 @@ replaced, if any, applies again. If records were lost after all, their events ru
 	return cmd
 }
 
-// settle accepts or withdraws the mark, if there is one.
+// settle accepts or withdraws the mark.
 func (c *restoreCommand) settle(ctx context.Context, name string, request func(*warifuv1.Change) *warifuv1.AcceptRestoreRequest) error {
 	return c.changeMark(ctx, name, func(ctx context.Context, change *warifuv1.Change) (*warifuv1.Restore, *warifuv1.Consequence, error) {
-		if change.GetExpectedVersion() == 0 {
-			output.Row(c.sys.Stderr, "no restore has been marked")
-			return nil, nil, nil
+		if change.GetExpectedVersion() == 0 { // the server would only report the missing version
+			return nil, nil, exit.With(exit.Precondition, restoremark.ErrNoMark)
 		}
 		resp, err := client.Call(ctx, &c.client, c.api.AcceptRestore, request(change))
 		return resp.GetRestore(), resp.GetConsequence(), err
