@@ -45,7 +45,7 @@ func (c *conditions) alerts() (alerts []*warifuv1.Alert) {
 	}
 	if f := c.failover; f != nil {
 		add(warifuv1.AlertKind_ALERT_KIND_FAILOVER, f.Created.Std(), fmt.Sprintf(
-			"The database failed over, restarted or was restored and may have lost commits, so completed events can be granted again. "+
+			"The database failed over, restarted or was restored and may have lost commits, so completed events may look new. "+
 				"Follow docs/runbooks/failover.md, then run `warifu findings resolve %s`.", f.ID))
 	}
 	if c.clockBehind {
@@ -83,7 +83,7 @@ func restoreMessage(r tenant.Restored) string {
 			"Correct the clock, follow docs/runbooks/restore.md, then run `warifu restore accept`."
 	}
 	if r.Provisional {
-		return "The servers set a provisional restore mark, so unknown events wait unless their event time is after it. " +
+		return "The servers set a provisional restore mark, so unknown events wait unless their event time is after it. FAIL_OPEN consumers run them unprotected. " +
 			"Follow docs/runbooks/failover.md, then run `warifu restore accept` or `warifu restore withdraw`."
 	}
 	return "A restore is marked, so claims for unknown events are rejected unless their event time is after the mark. " +

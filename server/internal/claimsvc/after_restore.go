@@ -3,10 +3,13 @@ package claimsvc
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/internal/apierr"
+	"github.com/warifu/warifu/server/internal/wire"
+	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -40,9 +43,9 @@ func (s *Service) isOutdated(cs *callState, name string, r *claim.Request) bool 
 
 // rejectAfterRestore replaces a TOO_OLD decision with a retryable error if it was caused by a
 // restore from backup and not by the event's age. Either the store's clock was behind, or no
-// operator has yet accepted the loss, and the mark is provisional or the claim has no event time. None
-// of these is a store outage, so these errors never make a consumer fail open.
-func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
+// operator has yet accepted the loss, and the mark is provisional or the claim has no event time.
+func (s *Service) rejectAfterRestore(ctx context.Context, cs *callState, rs []claim.Request, answers []arbiter.Answered) {
+	var mayOpen []int
 	for i := range answers {
 		switch {
 		case answers[i].Err != nil || answers[i].Decision != claim.TooOld:
@@ -50,8 +53,39 @@ func rejectAfterRestore(rs []claim.Request, answers []arbiter.Answered) {
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestoredBehind}
 		case rs[i].Provisional:
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestoreProvisional}
+			if cs.Policy(rs[i].Key.Consumer).OnUnavailable == tenant.FailOpen {
+				mayOpen = append(mayOpen, i)
+			}
 		case rs[i].EventTime == 0:
 			answers[i] = arbiter.Answered{Err: apierr.ErrRestored}
+		}
+	}
+	if len(mayOpen) > 0 {
+		s.findUnrecorded(ctx, cs, rs, answers, mayOpen)
+	}
+}
+
+// errUnrecorded means that only a provisional mark holds an event back, and the store has no record
+// of it. As in an outage, nothing is known of the event, so it may fail open.
+var errUnrecorded = fmt.Errorf("the event has no record: %w", apierr.ErrRestoreProvisional)
+
+// findUnrecorded gives errUnrecorded to the claims at those indexes that qualify. An event with
+// another attempt's record keeps waiting: reconciliation could not store its run, so each
+// redelivery would run it again.
+func (s *Service) findUnrecorded(ctx context.Context, cs *callState, rs []claim.Request, answers []arbiter.Answered, indexes []int) {
+	keys := make([]claim.Key, len(indexes))
+	for n, i := range indexes {
+		keys[n] = rs[i].Key
+	}
+	found, err := s.arbiter.Lookup(ctx, keys)
+	if err != nil {
+		return // the claims keep their retryable error
+	}
+	for n, i := range indexes {
+		f := &found[n]
+		absent := f.Record.State == claim.Absent || f.Record.State == claim.Forgotten || f.Record.Expired(f.Now)
+		if f.Err == nil && absent && f.Now < wire.InsertBeforeUnmarked(cs.Policy(keys[n].Consumer), rs[i].EventTime) {
+			answers[i].Err = errUnrecorded
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (s *Service) decideAdmitted(ctx context.Context, cs *callState, call *inter
 	} else {
 		answers = s.arbiter.Claim(ctx, rs)
 	}
-	rejectAfterRestore(rs, answers)
+	s.rejectAfterRestore(ctx, cs, rs, answers)
 	s.recordUsage(cs, rs, answers)
 	s.applyFailurePolicy(ctx, cs, call, rs, answers)
 	return answers
@@ -77,7 +77,7 @@ func (s *Service) decideWithWait(
 		out[0].Err = rejected
 		return out[0]
 	}
-	rejectAfterRestore(rs, out)
+	s.rejectAfterRestore(ctx, cs, rs, out)
 	s.recordUsage(cs, rs, out)
 	s.applyFailurePolicy(ctx, cs, call, rs, out)
 	return out[0]

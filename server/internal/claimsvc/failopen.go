@@ -25,8 +25,11 @@ type failedClaim struct {
 // is unavailable, and this call has not seen a record for the event. A record would mean that the
 // event was claimed before. Package apierr makes this test both here and when it reports an outage
 // to an SDK, so the server and the SDKs fail open for the same errors.
+//
+// A provisional restore mark counts as an outage too, but only here. Nobody chose that mark, and it
+// lasts until a person settles it. An SDK cannot tell it from an operator's mark.
 func failsOpen(c failedClaim) bool {
-	return apierr.IsOutage(c.err) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
+	return (apierr.IsOutage(c.err) || errors.Is(c.err, errUnrecorded)) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
 
 // trackingReader reads records for the checks that precede a claim. It remembers in

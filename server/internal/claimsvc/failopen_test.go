@@ -28,6 +28,7 @@ func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 		{apierr.BreakerOpen(0), true, warifuv1.Reason_REASON_STORE_UNAVAILABLE, true},
 		{storage.ErrUnknown, true, warifuv1.Reason_REASON_OUTCOME_UNKNOWN, false},
 		{storage.ErrDamaged, true, warifuv1.Reason_REASON_INTERNAL, false},
+		{errUnrecorded, true, warifuv1.Reason_REASON_RESTORED, true},
 
 		// The store failed after it had seen a record of the key, so the event may be a duplicate.
 		{storage.KeySeen(storage.ErrUnavailable), false, overloaded, true},
@@ -46,6 +47,7 @@ func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 		{errors.Join(storage.ErrUnknown, storage.ErrFull), false, warifuv1.Reason_REASON_STORE_FULL, false},
 		{storage.ErrClockSuspect, false, warifuv1.Reason_REASON_CLOCK_SUSPECT, true},
 		{apierr.ErrRestored, false, warifuv1.Reason_REASON_RESTORED, true},
+		{apierr.ErrRestoreProvisional, false, warifuv1.Reason_REASON_RESTORED, true},
 
 		// The store is not the cause.
 		{arbiter.ErrOverloaded, false, overloaded, true},

@@ -150,13 +150,20 @@ func (v *Validator) eventTime(ts *timestamppb.Timestamp, r *claim.Request) *faul
 		return v.futureFault("event_time", fmt.Sprintf("at most %s in the future", window.Text(v.consumer.Skew)))
 	}
 	r.EventTime = created
-	switch c := v.consumer; {
-	case c.History.MayBeLost(created, c.RestoreSkew) && (c.RestoreProvisional || !c.GrantTooOld):
+	if c := v.consumer; c.History.MayBeLost(created, c.RestoreSkew) && (c.RestoreProvisional || !c.GrantTooOld) {
 		r.InsertBefore, r.Restored, r.Provisional = 0, c.History.Restored, c.RestoreProvisional
-	case !c.GrantTooOld:
-		r.InsertBefore = withoutRestore(c.History).InsertBefore(created, c.Skew)
+	} else {
+		r.InsertBefore = InsertBeforeUnmarked(c, created)
 	}
 	return nil
+}
+
+// InsertBeforeUnmarked returns the time from which an event would be too old even without a restore mark.
+func InsertBeforeUnmarked(c *tenant.Consumer, eventTime claim.Time) claim.Time {
+	if c.GrantTooOld {
+		return claim.Never
+	}
+	return withoutRestore(c.History).InsertBefore(eventTime, c.Skew)
 }
 
 func withoutRestore(h claim.History) claim.History {
