@@ -55,8 +55,7 @@ func (s *Store) HistoryLosses() []HistoryLoss {
 	return slices.Clone(m.losses)
 }
 
-// AcknowledgeLoss clears a loss that the caller has handled. With
-// Config.PauseOnLoss, claims resume when none is left.
+// AcknowledgeLoss clears a loss that the caller has handled. Claims resume when none is left.
 func (s *Store) AcknowledgeLoss(loss HistoryLoss) {
 	m := &s.wal.mu
 	m.Lock()
@@ -122,7 +121,7 @@ func formatLSN(lsn int64) string { return fmt.Sprintf("%X/%X", lsn>>32, uint32(l
 
 // walTracker tracks what the current primary has acknowledged.
 type walTracker struct {
-	saved atomic.Pointer[instance] // the instance whose origin SaveOrigin stored last
+	saved atomic.Pointer[instance] // the instance that SaveOrigin stored last
 
 	heartbeatNote string
 	heartbeats    atomic.Int64

@@ -29,14 +29,13 @@ func (r *replicaSet) promote(t *testing.T) {
 	}
 }
 
-// pauseOnLoss makes the store reject claims with ErrBusy from the moment it detects lost commits
-// until AcknowledgeLoss.
-func pauseOnLoss(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 40 }
+// outlastFailover gives a call enough retries to reach the new primary.
+func outlastFailover(c *sqlstore.Config) { c.Retries = 40 }
 
 func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
-		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
+		s := openStore(t, r.url, nil, time.Hour, outlastFailover)
 		mustSucceed(t, createTenant(t.Context(), s))
 		r.catchUp(t)
 		// The standby misses the next commit, which completes an event, and is then promoted.
@@ -68,7 +67,7 @@ func TestLossyFailoverIsDetectedBeforeTheFirstGrant(t *testing.T) {
 func TestLosslessRestartsAndFailoverReportNothing(t *testing.T) {
 	t.Parallel()
 	withReplicaSets(t, func(t *testing.T, r *replicaSet) { //nolint:thelper // the body of a subtest
-		s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
+		s := openStore(t, r.url, nil, time.Hour, outlastFailover)
 		claimStep()(t.Context(), t, s, nil)
 		for _, stop := range []func() error{r.primary.Stop, r.primary.Kill} {
 			mustSucceed(t, errors.Join(stop(), r.primary.Start()))
@@ -94,7 +93,7 @@ func TestIdleStoreDetectsLossAfterPromotionAndRestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newReplicaSet(t, false)
-			s := openStore(t, r.url, nil, time.Hour, pauseOnLoss)
+			s := openStore(t, r.url, nil, time.Hour, outlastFailover)
 			mustSucceed(t, s.Heartbeat(t.Context()))
 			r.catchUp(t)
 			if c.lossy {
@@ -123,11 +122,34 @@ func TestClaimsPauseAfterARestartUntilItIsAcknowledged(t *testing.T) {
 	mustSucceed(t, errors.Join(recordEvent(t, s, "before", 1), server.Stop(), server.Start()))
 	err := recordEvent(t, s, "after", 1)
 	change, ok := s.PendingChange()
-	if !errors.Is(err, storage.ErrBusy) || !ok || change.LastWrite == 0 {
-		t.Fatalf("claim = %v, pending change = %+v; want ErrBusy and a change with its last write", err, change)
+	if !errors.Is(err, storage.ErrBusy) || !ok {
+		t.Fatalf("claim = %v, pending change = %+v; want ErrBusy and a change", err, change)
 	}
 	s.AcknowledgeChange(change)
 	mustSucceed(t, recordEvent(t, s, "after", 1))
+}
+
+func TestStartingStorePausesOnlyUntilAnotherHasCheckedTheRestart(t *testing.T) {
+	t.Parallel()
+	server := migratedServer(t)
+	start := func(when string, wantPaused bool) *sqlstore.Store {
+		t.Helper()
+		s := openStore(t, server.URL(), nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnChange = true })
+		mustSucceed(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
+		if _, paused := s.PendingChange(); paused != wantPaused {
+			t.Fatalf("%s: paused = %t, want %t", when, paused, wantPaused)
+		}
+		return s
+	}
+	for _, when := range []string{"on a new database", "after a restart"} {
+		first := start(when, true)
+		start(when+", while the first store waits", true)
+		change, _ := first.PendingChange()
+		first.AcknowledgeChange(change)
+		mustSucceed(t, first.SaveOrigin(t.Context()))
+		start(when+", once the first store has resumed", false)
+		mustSucceed(t, errors.Join(server.Stop(), server.Start()))
+	}
 }
 
 func TestAcknowledgingAnEarlierRestartKeepsClaimsPaused(t *testing.T) {

@@ -94,9 +94,6 @@ func (s *Store) verifyHistory(ctx context.Context, conn sender) error {
 		m.lsn, m.writes, m.heartbeat = 0, 0, 0
 	}
 	if s.cfg.PauseOnChange && old.started != 0 && (st.started != old.started || st.file != old.file) {
-		if m.change.to == nil {
-			m.change.LastWrite = acknowledged.at
-		}
 		m.change.to = &st.instance
 	}
 	m.instance, m.timeline = &st.instance, st.wal.timeline

@@ -1,15 +1,10 @@
 package sqlstore
 
-import "github.com/warifu/warifu/storage/claim"
-
 // A store can prove only that its own commits survived. One that was cut off before a lossy failover
 // finds nothing missing, and would grant the events whose loss another server is about to mark.
 
 // InstanceChange is a restart, failover or rewrite of the claims table.
 type InstanceChange struct {
-	// LastWrite is when this store last committed before the change, or 0 if that is unknown.
-	LastWrite claim.Time
-
 	to *instance
 }
 
@@ -37,5 +32,5 @@ func (s *Store) writableInstance() (in *instance, paused bool) {
 	m := &s.wal.mu
 	m.Lock()
 	defer m.Unlock()
-	return m.instance, s.cfg.PauseOnLoss && len(m.losses) > 0 || m.change.to != nil
+	return m.instance, !s.cfg.ContinueAfterLoss && len(m.losses) > 0 || m.change.to != nil
 }

@@ -25,6 +25,15 @@ var sqlOrigin = sqlText{postgres: `SELECT
 FROM pg_database AS d LEFT JOIN pg_class AS c ON c.oid = to_regclass('claims')
 WHERE d.datname = current_database()`}
 
+// checkedInstance is the note. It names the last instance on which a server resumed claims.
+type checkedInstance struct {
+	origin
+	Started claim.Time `json:"started_us"`
+	File    string     `json:"file"`
+}
+
+func (in *instance) checked() checkedInstance { return checkedInstance{in.origin, in.started, in.file} }
+
 // replaces reports whether the tables were recreated in the same place, as in a restore. Tables in
 // another place result from a move or an upgrade, which are no reason to suspect a loss.
 func (o origin) replaces(old origin) bool { return o.Place == old.Place && o.Tables != old.Tables }
@@ -32,7 +41,8 @@ func (o origin) replaces(old origin) bool { return o.Place == old.Place && o.Tab
 func (o origin) lossID() string { return o.Place + "/" + o.Tables }
 
 // DetectRestore adds an unconfirmed loss to HistoryLosses if a dump has been restored in place
-// since any server last called SaveOrigin. A server calls it once, before it serves claims.
+// since any server last called SaveOrigin. With Config.PauseOnChange, any change of the database since
+// then becomes the PendingChange. A server calls it once, before it serves claims.
 func (s *Store) DetectRestore(ctx context.Context) error {
 	if s.dialect != Postgres {
 		return nil
@@ -43,31 +53,36 @@ func (s *Store) DetectRestore(ctx context.Context) error {
 	defer s.leave()
 	var doc []byte
 	var now claim.Time
-	var current, saved origin
+	var current *instance
 	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(t *txn) []query {
-		current = t.instance.origin
+		current = t.instance
 		return []query{noteQuery(originNote, &doc, &now)}
 	})
 	if err != nil {
 		return fmt.Errorf("sqlstore: check for a restore: %w", err)
 	}
-	if json.Unmarshal(doc, &saved) == nil && current.replaces(saved) {
-		s.wal.mu.Lock()
-		defer s.wal.mu.Unlock()
-		s.addLoss(ctx, HistoryLoss{ID: current.lossID(), Until: now})
+	var saved checkedInstance
+	m := &s.wal.mu
+	m.Lock()
+	defer m.Unlock()
+	if json.Unmarshal(doc, &saved) == nil && current.origin.replaces(saved.origin) {
+		s.addLoss(ctx, HistoryLoss{ID: current.origin.lossID(), Until: now})
+	}
+	if s.cfg.PauseOnChange && saved != current.checked() {
+		m.change.to = m.instance
 	}
 	return nil
 }
 
 // SaveOrigin stores the note that DetectRestore reads. It makes no query unless the database has
 // changed since the last call. It also does nothing while a loss awaits AcknowledgeLoss, so that a
-// server that crashes before it has recorded the loss finds it again.
+// server that crashes before it has recorded the loss finds it again, or while a change is pending.
 func (s *Store) SaveOrigin(ctx context.Context) error {
 	current, lost := s.wal.current()
-	if lost || current.origin == (origin{}) || s.wal.saved.Load() == current {
+	if _, changed := s.PendingChange(); lost || changed || current.origin == (origin{}) || s.wal.saved.Load() == current {
 		return nil
 	}
-	doc, err := json.Marshal(current.origin)
+	doc, err := json.Marshal(current.checked())
 	if err != nil {
 		return err
 	}

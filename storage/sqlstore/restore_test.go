@@ -37,7 +37,7 @@ func migratedServer(t *testing.T) *pgtest.Server {
 // startStore opens a store as a server does.
 func startStore(t *testing.T, url string) *sqlstore.Store {
 	t.Helper()
-	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.PauseOnLoss, c.Retries = true, 7 })
+	s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 7 })
 	mustSucceed(t, errors.Join(s.DetectRestore(t.Context()), s.SaveOrigin(t.Context())))
 	return s
 }
@@ -137,7 +137,7 @@ func TestRestoreInPlaceIsReportedAsALoss(t *testing.T) {
 	})
 
 	t.Run("half restored", func(t *testing.T) {
-		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.Retries = 3 })
+		s := openStore(t, url, nil, time.Hour, func(c *sqlstore.Config) { c.ContinueAfterLoss, c.Retries = true, 3 })
 		mustSucceed(t, recordEvent(t, s, "kept", 1))
 		dump := dumpOf(t, server)
 		for _, flags := range [][]string{{"--clean", "--section=pre-data"}, {"--section=data"}} {

@@ -93,10 +93,11 @@ type Config struct {
 	// ConnLifetime is the age at which a connection is replaced, so that database nodes added
 	// behind a load balancer get traffic.
 	ConnLifetime time.Duration
-	// PauseOnLoss stops writes to claims once the store detects that the database has lost commits,
-	// for example in a failover. Writes fail with storage.ErrBusy until AcknowledgeLoss is called.
-	PauseOnLoss bool
-	// PauseOnChange does the same after any restart or failover, until AcknowledgeChange is called. The
+	// ContinueAfterLoss keeps writing claims after the store detects that the database has lost
+	// commits, so lost events are granted again. By default, writes to claims fail with
+	// storage.ErrBusy until AcknowledgeLoss is called.
+	ContinueAfterLoss bool
+	// PauseOnChange pauses them after any restart or failover, until AcknowledgeChange is called. The
 	// caller can then learn of a loss that only another server has detected.
 	PauseOnChange bool
 

@@ -74,8 +74,8 @@ func nemesisRandom(t *testing.T) *rand.Rand {
 
 func newNemesis(t *testing.T, rng *rand.Rand, rounds int) *nemesis {
 	t.Helper()
-	// The servers use no connection pooler, and block the events that a failover may have lost.
-	inst := newReplicatedInstallation(t, false, "mark", func(h *host) {
+	// The servers use no connection pooler, and respond to lost commits as they do by default.
+	inst := newReplicatedInstallation(t, false, func(h *host) {
 		if rng.IntN(4) == 0 {
 			h.set("filter", `"off"`) // the Bloom filter
 		}

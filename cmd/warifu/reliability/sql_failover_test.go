@@ -30,9 +30,8 @@ type replicatedInstallation struct {
 }
 
 // newReplicatedInstallation starts the servers and creates the tenant acme. With pooled, they connect
-// through PgBouncer. With onHistoryLoss "mark", a server that detects lost commits sets a restore mark,
-// which refuses earlier events as RESTORED. With "alert" it only reports the loss.
-func newReplicatedInstallation(t *testing.T, pooled bool, onHistoryLoss string, configure ...func(*host)) *replicatedInstallation {
+// through PgBouncer.
+func newReplicatedInstallation(t *testing.T, pooled bool, configure ...func(*host)) *replicatedInstallation {
 	t.Helper()
 	closeAtEnd := func(c io.Closer, err error) {
 		noError(t, err)
@@ -52,7 +51,6 @@ func newReplicatedInstallation(t *testing.T, pooled bool, onHistoryLoss string, 
 	r.installation = newInstallation(t, url, 2)
 	for _, h := range r.hosts {
 		h.set("store_conns", "6")
-		h.set("on_history_loss", onHistoryLoss)
 		for _, change := range configure {
 			change(h)
 		}
@@ -162,7 +160,7 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 	for name, pooled := range map[string]bool{"direct": false, "pgbouncer": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inst := newReplicatedInstallation(t, pooled, "mark")
+			inst := newReplicatedInstallation(t, pooled)
 			noError(t, inst.primary.RequireStandby(t.Context()))
 			// `warifu doctor` checks the database's setup, and must pass before and after the failover.
 			inst.run("doctor", "--store", inst.store)
@@ -213,15 +211,19 @@ func TestSynchronousFailoverLosesNoAcknowledgedCompletion(t *testing.T) {
 }
 
 // The standby misses 50 completions and a key revocation, and is then promoted. The servers must raise
-// a finding, which is a problem report for operators. Under the policy "mark", the lost events must
+// a finding, which is a problem report for operators. By default, the lost events must
 // also be refused until an operator accepts the loss.
 func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 	t.Parallel()
-	for _, policy := range []string{"alert", "mark"} {
+	for _, policy := range []string{"alert", "default"} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			// The "mark" case also goes through PgBouncer.
-			inst := newReplicatedInstallation(t, policy == "mark", policy)
+			// The default case also goes through PgBouncer.
+			inst := newReplicatedInstallation(t, policy == "default", func(h *host) {
+				if policy != "default" {
+					h.set("on_history_loss", policy)
+				}
+			})
 			leaked := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
 			revoked := inst.clientsWith(leaked)
 			rejected := func(c *tenantClient) bool {
@@ -239,7 +241,7 @@ func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 			poll.Eventually(t, "both servers reject the key", func() bool { return rejected(revoked[0]) && rejected(revoked[1]) })
 			inst.failOver()
 
-			if policy == "mark" {
+			if policy == "default" {
 				acks.wantRestored()
 			}
 			for i, p := range inst.servers {
@@ -260,7 +262,7 @@ func TestLossyFailoverIsReportedAndKeepsRevocations(t *testing.T) {
 				t.Errorf("want one finding with the interval: %s", findings)
 			}
 			newTerminal(t, currentProgram).mustFail("new_timeline", "doctor", "--store", inst.store)
-			if policy == "mark" {
+			if policy == "default" {
 				inst.change("restore", "accept")
 				awaitGrants(inst.clients)
 			}
@@ -289,7 +291,7 @@ func (l *ackLedger) wantRestored() {
 // The frozen server's own commits all survive, so it learns of the loss only from the other's mark.
 func TestServerThatMissedALossGrantsNoLostEvent(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false)
 	inst.servers[1].MustSignal(t, syscall.SIGSTOP)
 	noError(t, inst.primary.Await(t.Context(), "EXISTS (SELECT FROM pg_stat_replication WHERE replay_lsn >= pg_current_wal_flush_lsn())"))
 	noError(t, inst.standby.Kill())

@@ -11,7 +11,7 @@ import (
 // accepts the loss.
 func TestRenameThatAFailoverLosesRepeatsNoEvent(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false)
 	admin := inst.operatorAt(inst.servers[0])
 	admin.change("consumers", "put", "orders", "--tenant", "acme")
 	// An accepted mark does not cover an event without an event time, so only its record protects it.

@@ -14,8 +14,7 @@ import (
 
 // After a failover that loses commits, a server sets a restore mark. Claims of earlier events then
 // get RESTORED, and TOO_OLD once an operator accepts the loss. An operator can instead withdraw the
-// mark. The tests turn marks on with the setting "mark". After startLag, the standby misses every
-// commit, and promote then makes it the primary.
+// mark. After startLag, the standby misses every commit, and promote then makes it the primary.
 //
 // Here the failover loses two completions. The claims that wait for those events must not take
 // over when the leases expire.
@@ -27,7 +26,7 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 		// The Bloom filter changes how a server reads a key, so both ways are tested.
 		t.Run("filter "+filter, func(t *testing.T) {
 			t.Parallel()
-			inst := newReplicatedInstallation(t, false, "mark", func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
+			inst := newReplicatedInstallation(t, false, func(h *host) { h.set("filter", fmt.Sprintf("%q", filter)) })
 			waitFor := func(e testEvent, client *tenantClient) (wait func()) {
 				claim := e.newClaim()
 				claim.Wait = durationpb.New(30 * time.Second)
@@ -63,7 +62,7 @@ func TestWaitingClaimsGetRestoredAfterALossyFailover(t *testing.T) {
 // attempt must not make the event claimable again.
 func TestLateReleaseDoesNotLiftTheMark(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false)
 	client, admin := inst.clients[0], inst.operatorAt(inst.servers[0])
 	release := func(o op) {
 		o.kind = releaseCall
@@ -100,9 +99,6 @@ func TestProofOfALossReplacesAWithdrawnMarkOnce(t *testing.T) {
 	t.Parallel()
 	db := newDatabase(t)
 	inst := newInstallation(t, db.url, 2)
-	for _, h := range inst.hosts {
-		h.set("on_history_loss", "mark")
-	}
 	servers := inst.bootstrapAndStart()
 	inst.change("tenants", "create", "acme")
 	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
@@ -142,7 +138,6 @@ func TestStartingServerGivesTheOthersTimeToSetAMark(t *testing.T) {
 	// A running server notices a loss within half a second, and gets a second to report it.
 	const reportTime = 1500 * time.Millisecond
 	inst := newInstallation(t, newDatabase(t).url, 1)
-	inst.hosts[0].set("on_history_loss", "mark")
 	start := time.Now()
 	inst.hosts[0].start()
 	if took := time.Since(start); took < reportTime {

@@ -21,7 +21,6 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 			db.migrate(currentProgram)
 			inst := newInstallation(t, db.url, 1)
 			h := inst.hosts[0]
-			h.set("on_history_loss", "mark")
 			server := inst.bootstrapAndStart()[0]
 			inst.change("tenants", "create", "acme")
 			key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
@@ -61,7 +60,6 @@ func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {
 	db := newEmptyDatabase(t)
 	db.migrate(currentProgram)
 	inst := newInstallation(t, db.url, 1)
-	inst.hosts[0].set("on_history_loss", "mark")
 	server := inst.bootstrapAndStart()[0]
 	inst.change("tenants", "create", "acme")
 	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)

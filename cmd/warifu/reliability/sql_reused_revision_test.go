@@ -52,7 +52,7 @@ const directoryLoadsMetric = "warifu_directory_loads_total"
 // The restore mark refuses events that the failover may have lost, as RESTORED.
 func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false)
 	lost := datedEvent("lost")
 	inst.failOverDuringPause(
 		func(*operator) { inst.clients[1].mustRun(lost) },
@@ -63,7 +63,7 @@ func TestPausedServerObeysAMarkWithAReusedRevision(t *testing.T) {
 
 func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "mark")
+	inst := newReplicatedInstallation(t, false)
 	created := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")
 	key := &probedKey{id: created.Key.ID, clients: inst.clientsWith(created)}
 	inst.failOverDuringPause(
@@ -82,7 +82,7 @@ func TestPausedServerRefusesAKeyRevokedWithAReusedRevision(t *testing.T) {
 // A server that has not reloaded yet would let the lost tenant's keys read the new tenant's records.
 func TestNewTenantDoesNotGetTheIDOfALostOne(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, "alert")
+	inst := newReplicatedInstallation(t, false)
 	admin := inst.operatorAt(inst.servers[0])
 	create := func(name string) (id int64) {
 		admin.eventually("a new tenant", func(ctx context.Context) error {

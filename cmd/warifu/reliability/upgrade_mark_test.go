@@ -19,6 +19,7 @@ func TestUpgradeSharesProvisionalMarksWithARelease(t *testing.T) {
 			db := newEmptyDatabase(t)
 			db.migrate(currentProgram)
 			inst := newInstallation(t, db.url, 2)
+			inst.hosts[0].set("on_history_loss", "alert")
 			inst.hosts[1].set("on_history_loss", "mark")
 			inst.hosts[1].program, inst.hosts[0].program = programs[0], programs[1]
 			servers := inst.bootstrapAndStart()

@@ -44,7 +44,7 @@ var Groups = []Group{
 	}},
 	{"Store", []Setting{
 		{"data", "directory of the embedded store", "./warifu-data", "./warifu-data"},
-		{"store", "store URL: pebble:DIR, postgres://… or cockroach://…; empty selects the embedded store in the data directory", "", ""},
+		{"store", "store URL: pebble:DIR, postgres://… or cockroach://…; a database on another host needs an sslmode; empty selects the embedded store in the data directory", "", ""},
 		{"store_file", "file with the store URL, which keeps its password out of the process list and the environment; new connections reread its credentials", "", ""},
 		{"memory_limit", "memory for a server on the embedded store, at least 128MiB; it sizes the caches and the Bloom filter and sets Go's soft limit (0 = no limit)", "0", "0"},
 		{"sweep_grace", "minimum time between a record's expiry and its deletion; at least 1h, or 1s for demos on the embedded store", "1h", "1h"},
@@ -60,7 +60,7 @@ var Groups = []Group{
 		{"store_connect_timeout", "timeout for opening a connection", "5s", "5s"},
 		{"store_acquire_timeout", "how long a call waits for a free connection", "250ms", "250ms"},
 		{"store_lock_timeout", "how long a call waits for a locked row before that event fails with OVERLOADED", "100ms", "100ms"},
-		{"on_history_loss", "action after a PostgreSQL failover or restore that lost commits: alert (raise a finding) or mark (also set the restore mark)", HistoryLossAlert, HistoryLossAlert},
+		{"on_history_loss", "action after a PostgreSQL failover or restore that lost commits: mark (raise a finding and hold back the events at risk) or alert (only raise the finding, so lost events run again)", HistoryLossMark, HistoryLossMark},
 		{"filter", "on or off: use a Bloom filter to answer recent duplicates with a read of the database instead of an insert", FilterOn, FilterOn},
 		{"filter_memory", "memory for the Bloom filter in front of a database, from 1 MiB; each MiB holds at least the last 150,000 keys", "2MiB", "2MiB"},
 	}},

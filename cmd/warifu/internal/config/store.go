@@ -55,7 +55,7 @@ func (c *Config) validateStore(parse targetParser) error {
 	if c.Isolation != "" {
 		errs.choose("store_isolation", &c.Isolation, string(sqlstore.ReadCommitted), string(sqlstore.Serializable))
 	}
-	errs.choose("on_history_loss", &c.OnHistoryLoss, HistoryLossAlert, HistoryLossMark)
+	errs.choose("on_history_loss", &c.OnHistoryLoss, HistoryLossMark, HistoryLossAlert)
 	errs.choose("filter", &c.Filter, FilterOn, FilterOff)
 	if c.FilterMemory < filterMemoryMin || c.FilterMemory > filterMemoryMax {
 		errs.addf("filter_memory", "must be between 1 MiB and 64 GiB, not %s", input.FormatSize(float64(c.FilterMemory)))
@@ -117,5 +117,6 @@ func (c *Config) SQLConfig(log *slog.Logger) sqlstore.Config {
 		URL: c.target.URL, Isolation: sqlstore.Isolation(c.Isolation), Conns: c.Conns, SweepConns: c.SweepConns,
 		CallTimeout: c.StoreTimeout, ConnectTimeout: c.ConnectTimeout, AcquireTimeout: c.AcquireTimeout, LockTimeout: c.LockTimeout,
 		Logger: log, SweepGrace: c.SweepGrace, ReadURL: c.target.ReadURL, MaxConns: c.MaxConns, Pooler: c.Pooler == poolerOn,
+		ContinueAfterLoss: c.OnHistoryLoss == HistoryLossAlert,
 	}
 }

@@ -61,7 +61,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	if err := d.openLeaseMonitor(comps, store, owner); err != nil {
 		return nil, err
 	}
-	comps.losses = &lossReporter{store: store.Database, mark: d.config.OnHistoryLoss == config.HistoryLossMark, log: d.log}
+	comps.losses = &lossReporter{store: store.Database, alertOnly: d.config.OnHistoryLoss == config.HistoryLossAlert, log: d.log}
 	comps.admin = &server.Platform{
 		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },

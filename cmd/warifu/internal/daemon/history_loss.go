@@ -33,23 +33,28 @@ const heartbeatPolls = 2
 const heartbeatTimeout = 5 * time.Second
 
 // lossReporter reports commits that PostgreSQL lost in a failover or restore, as a finding and as
-// metrics. If configured, it also sets the restore mark: a stored declaration that records up to a
-// given time may be missing. Servers use the mark to keep events with lost records from running again.
+// metrics. It also sets the restore mark: a stored declaration that records up to a given time may be
+// missing. Servers use the mark to keep events with lost records from running again.
 type lossReporter struct {
-	store *sqlstore.Store // nil for the embedded store, which cannot fail over
-	mark  bool
-	log   *slog.Logger
+	store     *sqlstore.Store // nil for the embedded store, which cannot fail over
+	alertOnly bool            // set no mark
+	log       *slog.Logger
 
 	count  atomic.Int64
 	latest atomic.Pointer[sqlstore.HistoryLoss]
 }
 
-// start must precede the first claim. The server cannot tell whether a failover has just happened, so
-// it waits as long as a running server that lost nothing.
+// start must precede the first claim. If no server has checked the database since its last restart
+// or failover, one may be about to set a mark. This server then waits as long as a running one.
 func (r *lossReporter) start(ctx context.Context) error {
-	if err := r.store.DetectRestore(ctx); err != nil || !r.mark {
+	if err := r.store.DetectRestore(ctx); err != nil {
 		return err
 	}
+	change, changed := r.store.PendingChange()
+	if !changed {
+		return nil
+	}
+	defer r.store.AcknowledgeChange(change)
 	return backoff.Sleep(ctx, historyLossPoll+othersReportWait)
 }
 
@@ -100,7 +105,7 @@ func (r *lossReporter) countOnce(loss sqlstore.HistoryLoss) {
 	}
 }
 
-// record stores a finding for the loss and, if configured, sets the restore mark. Several servers
+// record stores a finding for the loss and sets the restore mark. Several servers
 // can safely record the same loss, because they derive the same registry IDs from it.
 func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) error {
 	reg := r.store.Registry()
@@ -117,7 +122,7 @@ func (r *lossReporter) record(ctx context.Context, loss sqlstore.HistoryLoss) er
 		return err
 	}
 	r.countOnce(loss)
-	if err := raiseLoss(ctx, reg, loss, string(effects.Report)); err != nil || !r.mark || effects.Next == nil {
+	if err := raiseLoss(ctx, reg, loss, string(effects.Report)); err != nil || r.alertOnly || effects.Next == nil {
 		return err
 	}
 	jobs, err := marks.Replace(effects.Next)
