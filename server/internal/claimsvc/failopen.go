@@ -26,8 +26,8 @@ type failedClaim struct {
 // event was claimed before. Package apierr makes this test both here and when it reports an outage
 // to an SDK, so the server and the SDKs fail open for the same errors.
 //
-// A provisional restore mark counts as an outage too, but only here. Nobody chose that mark, and it
-// lasts until a person settles it. An SDK cannot tell it from an operator's mark.
+// A provisional restore mark counts too, because nobody chose it and it lasts until a person settles
+// it. Only the server fails open for that: an SDK cannot tell it from an operator's mark.
 func failsOpen(c failedClaim) bool {
 	return (apierr.IsOutage(c.err) || errors.Is(c.err, errUnrecorded)) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
 }
