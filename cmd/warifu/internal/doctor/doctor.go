@@ -59,7 +59,7 @@ WARIFU_STORE or WARIFU_STORE_FILE is set, it checks the server and then that sto
 checks.`,
 		Example: `  warifu doctor --url https://warifu.example.com --write
   warifu doctor --data /var/lib/warifu
-  warifu doctor --store postgres://warifu@db.example.com/warifu`,
+  warifu doctor --store 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'`,
 	}
 	d.client.Bind(sys, cmd)
 	out.Bind(cmd)

@@ -24,7 +24,7 @@ func StoreCommand(sys *system.System) *cobra.Command {
 		Use: "store", Short: "Move an installation to another store or directory", Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `These commands work directly on stores whose servers are stopped. A store is
 ` + config.TargetForms + `.`,
-		Example: `  warifu store copy --from pebble:/var/lib/warifu --to postgres://warifu@db.example.com/warifu
+		Example: `  warifu store copy --from pebble:/var/lib/warifu --to 'postgres://warifu@db.example.com/warifu?sslmode=verify-full'
   warifu store status --store pebble:/var/lib/warifu`,
 	}
 	cmd.AddCommand(newStoreCopy(sys), newStoreStatus(sys), newStoreReopen(sys), newStoreAdopt(sys))

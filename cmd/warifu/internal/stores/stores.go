@@ -85,8 +85,7 @@ const (
 
 func openSQL(ctx context.Context, sys *system.System, cfg *config.Config, log *slog.Logger) (*Store, error) {
 	c := cfg.SQLConfig(log)
-	c.Monotonic, c.WallClock, c.PauseOnLoss = monotonicOf(sys), sys.Now, cfg.OnHistoryLoss == config.HistoryLossMark
-	c.PauseOnChange = c.PauseOnLoss
+	c.Monotonic, c.WallClock, c.PauseOnChange = monotonicOf(sys), sys.Now, !c.ContinueAfterLoss
 	store, err := openMigrated(ctx, c)
 	if err != nil {
 		return nil, cfg.Target().WrapError("open", err)
