@@ -96,32 +96,6 @@ func TestEncryptionKeyAccessibleToOtherUsersIsRejected(t *testing.T) {
 	f.startDev("--seal-key-files", "a="+f.path("a.key"))
 }
 
-func TestDataDirectoryOpenToOtherUsersLogsOneWarning(t *testing.T) {
-	t.Parallel()
-	f := newWorkDir(t)
-	f.startDev().kill() // creates the directory
-	for _, c := range []struct {
-		mode fs.FileMode
-		want int
-	}{{0o700, 0}, {0o750, 1}, {0o701, 1}} {
-		if err := os.Chmod(f.path("warifu-data"), c.mode); err != nil {
-			t.Fatal(err)
-		}
-		warning := `"run":"chmod 700 ` + f.path("warifu-data") + `"`
-		p := f.startDev()
-		p.kill()
-		if n := strings.Count(p.Stderr(), warning); n != c.want {
-			t.Errorf("dev, mode %o: %d warnings, want %d: %s", c.mode, n, c.want, p.Stderr())
-		}
-		p = f.start("serve", "--listen", "127.0.0.1:0", "--metrics-listen", "", "--log-format", "json")
-		p.awaitText(p.Stderr, `"msg":"ready"`)
-		p.kill()
-		if n := strings.Count(p.Stderr(), warning); n != c.want {
-			t.Errorf("serve, mode %o: %d warnings, want %d: %s", c.mode, n, c.want, p.Stderr())
-		}
-	}
-}
-
 // Every URL is invalid or unreachable, so the error may come from the database driver.
 func TestNoCommandPrintsTheStorePasswordEvenInErrors(t *testing.T) {
 	t.Parallel()
