@@ -1120,7 +1120,7 @@ type ResolveClaimsRequest struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Consumer      string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	EventIdPrefix string                 `protobuf:"bytes,3,opt,name=event_id_prefix,json=eventIdPrefix,proto3" json:"event_id_prefix,omitempty"`
-	// Required. Only claims in these states are changed.
+	// Required without claims. Only claims in these states are changed.
 	States []State              `protobuf:"varint,4,rep,packed,name=states,proto3,enum=warifu.v1.State" json:"states,omitempty"`
 	AgeMin *durationpb.Duration `protobuf:"bytes,5,opt,name=age_min,json=ageMin,proto3" json:"age_min,omitempty"`
 	Action BulkAction           `protobuf:"varint,6,opt,name=action,proto3,enum=warifu.v1.BulkAction" json:"action,omitempty"`
@@ -1132,8 +1132,11 @@ type ResolveClaimsRequest struct {
 	// The next_page_token of the previous response. The filter and action must be the same.
 	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// The outcomes and attempts_min filters work as in ListClaimsRequest.
-	Outcomes      []Outcome `protobuf:"varint,11,rep,packed,name=outcomes,proto3,enum=warifu.v1.Outcome" json:"outcomes,omitempty"`
-	AttemptsMin   uint32    `protobuf:"varint,12,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
+	Outcomes    []Outcome `protobuf:"varint,11,rep,packed,name=outcomes,proto3,enum=warifu.v1.Outcome" json:"outcomes,omitempty"`
+	AttemptsMin uint32    `protobuf:"varint,12,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
+	// The claims of one page of a dry run, at most 100. Only these are changed, and only if
+	// their fencing token and state are still the same. The filters and page_token must be empty.
+	Claims        []*ClaimVersion `protobuf:"bytes,13,rep,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1252,25 +1255,96 @@ func (x *ResolveClaimsRequest) GetAttemptsMin() uint32 {
 	return 0
 }
 
+func (x *ResolveClaimsRequest) GetClaims() []*ClaimVersion {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+// ClaimVersion identifies a claim as it was when it was read.
+type ClaimVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EventId       string                 `protobuf:"bytes,1,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
+	Fence         int64                  `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
+	State         State                  `protobuf:"varint,3,opt,name=state,proto3,enum=warifu.v1.State" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimVersion) Reset() {
+	*x = ClaimVersion{}
+	mi := &file_warifu_v1_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimVersion) ProtoMessage() {}
+
+func (x *ClaimVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimVersion.ProtoReflect.Descriptor instead.
+func (*ClaimVersion) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ClaimVersion) GetEventId() string {
+	if x != nil {
+		return x.EventId
+	}
+	return ""
+}
+
+func (x *ClaimVersion) GetFence() int64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *ClaimVersion) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
 type ResolveClaimsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of matching claims on this page.
 	Matched uint32 `protobuf:"varint,1,opt,name=matched,proto3" json:"matched,omitempty"`
 	Changed uint32 `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// The number of claims that were skipped because they changed during the call. List
+	// The number of claims that were skipped because they changed after they were read. List
 	// them again to see their current state.
 	MovedOn uint32 `protobuf:"varint,3,opt,name=moved_on,json=movedOn,proto3" json:"moved_on,omitempty"`
 	// If not empty, more claims may match. Repeat the request with this token.
 	NextPageToken string `protobuf:"bytes,4,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// As in ListClaimsResponse.
-	Scanned       uint32 `protobuf:"varint,5,opt,name=scanned,proto3" json:"scanned,omitempty"`
+	Scanned uint32 `protobuf:"varint,5,opt,name=scanned,proto3" json:"scanned,omitempty"`
+	// In a dry run, the matching claims on this page. Send them in ResolveClaimsRequest.claims
+	// after a person has confirmed them.
+	Claims        []*ClaimVersion `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResolveClaimsResponse) Reset() {
 	*x = ResolveClaimsResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[14]
+	mi := &file_warifu_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1356,7 @@ func (x *ResolveClaimsResponse) String() string {
 func (*ResolveClaimsResponse) ProtoMessage() {}
 
 func (x *ResolveClaimsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[14]
+	mi := &file_warifu_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1369,7 @@ func (x *ResolveClaimsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveClaimsResponse.ProtoReflect.Descriptor instead.
 func (*ResolveClaimsResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ResolveClaimsResponse) GetMatched() uint32 {
@@ -1333,6 +1407,13 @@ func (x *ResolveClaimsResponse) GetScanned() uint32 {
 	return 0
 }
 
+func (x *ResolveClaimsResponse) GetClaims() []*ClaimVersion {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
 // Consumer is a declared consumer with its policy.
 type Consumer struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1354,7 +1435,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[15]
+	mi := &file_warifu_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1366,7 +1447,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[15]
+	mi := &file_warifu_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1379,7 +1460,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Consumer) GetName() string {
@@ -1493,7 +1574,7 @@ type ConsumerPolicy struct {
 
 func (x *ConsumerPolicy) Reset() {
 	*x = ConsumerPolicy{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[16]
+	mi := &file_warifu_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1586,7 @@ func (x *ConsumerPolicy) String() string {
 func (*ConsumerPolicy) ProtoMessage() {}
 
 func (x *ConsumerPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[16]
+	mi := &file_warifu_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1599,7 @@ func (x *ConsumerPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerPolicy.ProtoReflect.Descriptor instead.
 func (*ConsumerPolicy) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumerPolicy) GetOnLeaseLoss() OnLeaseLoss {
@@ -1643,7 +1724,7 @@ type PutConsumerRequest struct {
 
 func (x *PutConsumerRequest) Reset() {
 	*x = PutConsumerRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[17]
+	mi := &file_warifu_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1736,7 @@ func (x *PutConsumerRequest) String() string {
 func (*PutConsumerRequest) ProtoMessage() {}
 
 func (x *PutConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[17]
+	mi := &file_warifu_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1749,7 @@ func (x *PutConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutConsumerRequest.ProtoReflect.Descriptor instead.
 func (*PutConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PutConsumerRequest) GetTenant() string {
@@ -1714,16 +1795,19 @@ func (x *PutConsumerRequest) GetLabels() []string {
 }
 
 type PutConsumerResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Consumer      *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
-	Consequence   *Consequence           `protobuf:"bytes,2,opt,name=consequence,proto3" json:"consequence,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Consumer    *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	Consequence *Consequence           `protobuf:"bytes,2,opt,name=consequence,proto3" json:"consequence,omitempty"`
+	// How the change weakens a guarantee, reveals more or takes access away. If there are any, show
+	// them after a dry run and ask for confirmation.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutConsumerResponse) Reset() {
 	*x = PutConsumerResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[18]
+	mi := &file_warifu_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1819,7 @@ func (x *PutConsumerResponse) String() string {
 func (*PutConsumerResponse) ProtoMessage() {}
 
 func (x *PutConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[18]
+	mi := &file_warifu_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1832,7 @@ func (x *PutConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutConsumerResponse.ProtoReflect.Descriptor instead.
 func (*PutConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PutConsumerResponse) GetConsumer() *Consumer {
@@ -1765,6 +1849,13 @@ func (x *PutConsumerResponse) GetConsequence() *Consequence {
 	return nil
 }
 
+func (x *PutConsumerResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type GetConsumerRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -1775,7 +1866,7 @@ type GetConsumerRequest struct {
 
 func (x *GetConsumerRequest) Reset() {
 	*x = GetConsumerRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[19]
+	mi := &file_warifu_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1878,7 @@ func (x *GetConsumerRequest) String() string {
 func (*GetConsumerRequest) ProtoMessage() {}
 
 func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[19]
+	mi := &file_warifu_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1891,7 @@ func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetConsumerRequest) GetTenant() string {
@@ -1826,7 +1917,7 @@ type GetConsumerResponse struct {
 
 func (x *GetConsumerResponse) Reset() {
 	*x = GetConsumerResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[20]
+	mi := &file_warifu_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1929,7 @@ func (x *GetConsumerResponse) String() string {
 func (*GetConsumerResponse) ProtoMessage() {}
 
 func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[20]
+	mi := &file_warifu_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1942,7 @@ func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*GetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetConsumerResponse) GetConsumer() *Consumer {
@@ -1873,7 +1964,7 @@ type ListConsumersRequest struct {
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[21]
+	mi := &file_warifu_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +1976,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[21]
+	mi := &file_warifu_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +1989,7 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListConsumersRequest) GetTenant() string {
@@ -1941,7 +2032,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[22]
+	mi := &file_warifu_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2044,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[22]
+	mi := &file_warifu_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2057,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -2002,7 +2093,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[23]
+	mi := &file_warifu_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2105,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[23]
+	mi := &file_warifu_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2118,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteConsumerRequest) GetTenant() string {
@@ -2060,7 +2151,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[24]
+	mi := &file_warifu_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2163,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[24]
+	mi := &file_warifu_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2176,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteConsumerResponse) GetConsequence() *Consequence {
@@ -2121,7 +2212,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[25]
+	mi := &file_warifu_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2224,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[25]
+	mi := &file_warifu_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2237,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Key) GetId() string {
@@ -2228,8 +2319,8 @@ func (x *Key) GetFirstExpiresAt() *timestamppb.Timestamp {
 
 type CreateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The tenant that owns the new key. A platform admin key can leave this empty to create
-	// another key that belongs to no tenant.
+	// The tenant that owns the new key. With a platform admin key it is required, unless
+	// all_tenants is set or the scopes include admin:platform.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Required.
 	Scopes         []string               `protobuf:"bytes,2,rep,name=scopes,proto3" json:"scopes,omitempty"`
@@ -2238,15 +2329,18 @@ type CreateKeyRequest struct {
 	Note           string                 `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`
 	// A label embedded in the key that shows which environment it belongs to. 1-16
 	// characters of [a-z0-9]. Defaults to "live".
-	Environment   string  `protobuf:"bytes,6,opt,name=environment,proto3" json:"environment,omitempty"`
-	Change        *Change `protobuf:"bytes,7,opt,name=change,proto3" json:"change,omitempty"`
+	Environment string  `protobuf:"bytes,6,opt,name=environment,proto3" json:"environment,omitempty"`
+	Change      *Change `protobuf:"bytes,7,opt,name=change,proto3" json:"change,omitempty"`
+	// Creates a key that belongs to no tenant. Its scopes apply in every tenant. Only a
+	// platform admin key can set this, and tenant must be empty.
+	AllTenants    bool `protobuf:"varint,8,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateKeyRequest) Reset() {
 	*x = CreateKeyRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[26]
+	mi := &file_warifu_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2352,7 @@ func (x *CreateKeyRequest) String() string {
 func (*CreateKeyRequest) ProtoMessage() {}
 
 func (x *CreateKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[26]
+	mi := &file_warifu_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2365,7 @@ func (x *CreateKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CreateKeyRequest) GetTenant() string {
@@ -2323,6 +2417,13 @@ func (x *CreateKeyRequest) GetChange() *Change {
 	return nil
 }
 
+func (x *CreateKeyRequest) GetAllTenants() bool {
+	if x != nil {
+		return x.AllTenants
+	}
+	return false
+}
+
 type CreateKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -2335,7 +2436,7 @@ type CreateKeyResponse struct {
 
 func (x *CreateKeyResponse) Reset() {
 	*x = CreateKeyResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[27]
+	mi := &file_warifu_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2448,7 @@ func (x *CreateKeyResponse) String() string {
 func (*CreateKeyResponse) ProtoMessage() {}
 
 func (x *CreateKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[27]
+	mi := &file_warifu_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2461,7 @@ func (x *CreateKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateKeyResponse) GetKey() *Key {
@@ -2391,7 +2492,7 @@ type RotateKeyRequest struct {
 
 func (x *RotateKeyRequest) Reset() {
 	*x = RotateKeyRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[28]
+	mi := &file_warifu_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2504,7 @@ func (x *RotateKeyRequest) String() string {
 func (*RotateKeyRequest) ProtoMessage() {}
 
 func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[28]
+	mi := &file_warifu_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2517,7 @@ func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateKeyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RotateKeyRequest) GetTenant() string {
@@ -2465,7 +2566,7 @@ type RotateKeyResponse struct {
 
 func (x *RotateKeyResponse) Reset() {
 	*x = RotateKeyResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[29]
+	mi := &file_warifu_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2578,7 @@ func (x *RotateKeyResponse) String() string {
 func (*RotateKeyResponse) ProtoMessage() {}
 
 func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[29]
+	mi := &file_warifu_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2591,7 @@ func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateKeyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RotateKeyResponse) GetKey() *Key {
@@ -2525,7 +2626,7 @@ type RevokeKeyRequest struct {
 
 func (x *RevokeKeyRequest) Reset() {
 	*x = RevokeKeyRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[30]
+	mi := &file_warifu_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2537,7 +2638,7 @@ func (x *RevokeKeyRequest) String() string {
 func (*RevokeKeyRequest) ProtoMessage() {}
 
 func (x *RevokeKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[30]
+	mi := &file_warifu_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2550,7 +2651,7 @@ func (x *RevokeKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeKeyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RevokeKeyRequest) GetTenant() string {
@@ -2583,7 +2684,7 @@ type RevokeKeyResponse struct {
 
 func (x *RevokeKeyResponse) Reset() {
 	*x = RevokeKeyResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[31]
+	mi := &file_warifu_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2696,7 @@ func (x *RevokeKeyResponse) String() string {
 func (*RevokeKeyResponse) ProtoMessage() {}
 
 func (x *RevokeKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[31]
+	mi := &file_warifu_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2709,7 @@ func (x *RevokeKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeKeyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RevokeKeyResponse) GetKey() *Key {
@@ -2629,7 +2730,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[32]
+	mi := &file_warifu_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2742,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[32]
+	mi := &file_warifu_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2755,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListKeysRequest) GetTenant() string {
@@ -2688,7 +2789,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[33]
+	mi := &file_warifu_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2801,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[33]
+	mi := &file_warifu_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2814,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -2739,7 +2840,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[34]
+	mi := &file_warifu_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +2852,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[34]
+	mi := &file_warifu_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +2865,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetUsageRequest) GetTenant() string {
@@ -2791,7 +2892,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[35]
+	mi := &file_warifu_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2803,7 +2904,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[35]
+	mi := &file_warifu_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2816,7 +2917,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Usage) GetWhat() string {
@@ -2854,7 +2955,7 @@ type ConsumerUsage struct {
 
 func (x *ConsumerUsage) Reset() {
 	*x = ConsumerUsage{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[36]
+	mi := &file_warifu_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2866,7 +2967,7 @@ func (x *ConsumerUsage) String() string {
 func (*ConsumerUsage) ProtoMessage() {}
 
 func (x *ConsumerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[36]
+	mi := &file_warifu_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2879,7 +2980,7 @@ func (x *ConsumerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerUsage.ProtoReflect.Descriptor instead.
 func (*ConsumerUsage) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ConsumerUsage) GetConsumer() string {
@@ -2931,7 +3032,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[37]
+	mi := &file_warifu_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3044,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[37]
+	mi := &file_warifu_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3057,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetUsageResponse) GetUsage() []*Usage {
@@ -3008,7 +3109,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[38]
+	mi := &file_warifu_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3121,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[38]
+	mi := &file_warifu_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3134,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -3117,7 +3218,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[39]
+	mi := &file_warifu_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3230,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[39]
+	mi := &file_warifu_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3243,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListAuditRequest) GetTenant() string {
@@ -3209,7 +3310,7 @@ type ListAuditResponse struct {
 
 func (x *ListAuditResponse) Reset() {
 	*x = ListAuditResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[40]
+	mi := &file_warifu_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3221,7 +3322,7 @@ func (x *ListAuditResponse) String() string {
 func (*ListAuditResponse) ProtoMessage() {}
 
 func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[40]
+	mi := &file_warifu_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3335,7 @@ func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListAuditResponse) GetEntries() []*AuditEntry {
@@ -3280,7 +3381,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[41]
+	mi := &file_warifu_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3393,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[41]
+	mi := &file_warifu_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3406,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Finding) GetId() string {
@@ -3404,7 +3505,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[42]
+	mi := &file_warifu_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3416,7 +3517,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[42]
+	mi := &file_warifu_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3429,7 +3530,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListFindingsRequest) GetTenant() string {
@@ -3484,7 +3585,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[43]
+	mi := &file_warifu_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3597,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[43]
+	mi := &file_warifu_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3610,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListFindingsResponse) GetFindings() []*Finding {
@@ -3539,7 +3640,7 @@ type UpdateFindingRequest struct {
 
 func (x *UpdateFindingRequest) Reset() {
 	*x = UpdateFindingRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[44]
+	mi := &file_warifu_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3652,7 @@ func (x *UpdateFindingRequest) String() string {
 func (*UpdateFindingRequest) ProtoMessage() {}
 
 func (x *UpdateFindingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[44]
+	mi := &file_warifu_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3665,7 @@ func (x *UpdateFindingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateFindingRequest.ProtoReflect.Descriptor instead.
 func (*UpdateFindingRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateFindingRequest) GetTenant() string {
@@ -3611,7 +3712,7 @@ type UpdateFindingResponse struct {
 
 func (x *UpdateFindingResponse) Reset() {
 	*x = UpdateFindingResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[45]
+	mi := &file_warifu_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3724,7 @@ func (x *UpdateFindingResponse) String() string {
 func (*UpdateFindingResponse) ProtoMessage() {}
 
 func (x *UpdateFindingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[45]
+	mi := &file_warifu_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3737,7 @@ func (x *UpdateFindingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateFindingResponse.ProtoReflect.Descriptor instead.
 func (*UpdateFindingResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateFindingResponse) GetFinding() *Finding {
@@ -3659,7 +3760,7 @@ type RotateDataKeyRequest struct {
 
 func (x *RotateDataKeyRequest) Reset() {
 	*x = RotateDataKeyRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[46]
+	mi := &file_warifu_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3772,7 @@ func (x *RotateDataKeyRequest) String() string {
 func (*RotateDataKeyRequest) ProtoMessage() {}
 
 func (x *RotateDataKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[46]
+	mi := &file_warifu_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3785,7 @@ func (x *RotateDataKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateDataKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateDataKeyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RotateDataKeyRequest) GetTenant() string {
@@ -3717,7 +3818,7 @@ type RotateDataKeyResponse struct {
 
 func (x *RotateDataKeyResponse) Reset() {
 	*x = RotateDataKeyResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[47]
+	mi := &file_warifu_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +3830,7 @@ func (x *RotateDataKeyResponse) String() string {
 func (*RotateDataKeyResponse) ProtoMessage() {}
 
 func (x *RotateDataKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[47]
+	mi := &file_warifu_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +3843,7 @@ func (x *RotateDataKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateDataKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateDataKeyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RotateDataKeyResponse) GetDataKeyId() uint32 {
@@ -3765,7 +3866,7 @@ type ShredResultsRequest struct {
 
 func (x *ShredResultsRequest) Reset() {
 	*x = ShredResultsRequest{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[48]
+	mi := &file_warifu_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +3878,7 @@ func (x *ShredResultsRequest) String() string {
 func (*ShredResultsRequest) ProtoMessage() {}
 
 func (x *ShredResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[48]
+	mi := &file_warifu_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +3891,7 @@ func (x *ShredResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShredResultsRequest.ProtoReflect.Descriptor instead.
 func (*ShredResultsRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShredResultsRequest) GetTenant() string {
@@ -3823,7 +3924,7 @@ type ShredResultsResponse struct {
 
 func (x *ShredResultsResponse) Reset() {
 	*x = ShredResultsResponse{}
-	mi := &file_warifu_v1_admin_proto_msgTypes[49]
+	mi := &file_warifu_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +3936,7 @@ func (x *ShredResultsResponse) String() string {
 func (*ShredResultsResponse) ProtoMessage() {}
 
 func (x *ShredResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_admin_proto_msgTypes[49]
+	mi := &file_warifu_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +3949,7 @@ func (x *ShredResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShredResultsResponse.ProtoReflect.Descriptor instead.
 func (*ShredResultsResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_warifu_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ShredResultsResponse) GetConsequence() *Consequence {
@@ -3938,7 +4039,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x14\n" +
 	"\x05fence\x18\x03 \x01(\x03R\x05fence\x12\x1a\n" +
 	"\bassignee\x18\x04 \x01(\tR\bassignee\x12?\n" +
-	"\rassigned_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fassignedTime\"\xd9\x03\n" +
+	"\rassigned_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fassignedTime\"\x8a\x04\n" +
 	"\x14ResolveClaimsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12&\n" +
@@ -3955,13 +4056,19 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"page_token\x18\n" +
 	" \x01(\tR\tpageToken\x12.\n" +
 	"\boutcomes\x18\v \x03(\x0e2\x12.warifu.v1.OutcomeR\boutcomes\x12!\n" +
-	"\fattempts_min\x18\f \x01(\rR\vattemptsMin\"\xa8\x01\n" +
+	"\fattempts_min\x18\f \x01(\rR\vattemptsMin\x12/\n" +
+	"\x06claims\x18\r \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\"g\n" +
+	"\fClaimVersion\x12\x19\n" +
+	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12\x14\n" +
+	"\x05fence\x18\x02 \x01(\x03R\x05fence\x12&\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"\xd9\x01\n" +
 	"\x15ResolveClaimsResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\rR\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\rR\achanged\x12\x19\n" +
 	"\bmoved_on\x18\x03 \x01(\rR\amovedOn\x12&\n" +
 	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12\x18\n" +
-	"\ascanned\x18\x05 \x01(\rR\ascanned\"\xce\x02\n" +
+	"\ascanned\x18\x05 \x01(\rR\ascanned\x12/\n" +
+	"\x06claims\x18\x06 \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\"\xce\x02\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\x06policy\x18\x02 \x01(\v2\x19.warifu.v1.ConsumerPolicyR\x06policy\x12\x12\n" +
@@ -3998,10 +4105,11 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x06policy\x18\x03 \x01(\v2\x19.warifu.v1.ConsumerPolicyR\x06policy\x12\x12\n" +
 	"\x04note\x18\x04 \x01(\tR\x04note\x12)\n" +
 	"\x06change\x18\x05 \x01(\v2\x11.warifu.v1.ChangeR\x06change\x12\x16\n" +
-	"\x06labels\x18\x06 \x03(\tR\x06labels\"\x80\x01\n" +
+	"\x06labels\x18\x06 \x03(\tR\x06labels\"\x9c\x01\n" +
 	"\x13PutConsumerResponse\x12/\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x13.warifu.v1.ConsumerR\bconsumer\x128\n" +
-	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\"@\n" +
+	"\vconsequence\x18\x02 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"@\n" +
 	"\x12GetConsumerRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"F\n" +
@@ -4040,7 +4148,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"rotated_at\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\trotatedAt\x12D\n" +
-	"\x10first_expires_at\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x0efirstExpiresAt\"\x87\x02\n" +
+	"\x10first_expires_at\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x0efirstExpiresAt\"\xa8\x02\n" +
 	"\x10CreateKeyRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06scopes\x18\x02 \x03(\tR\x06scopes\x12'\n" +
@@ -4049,7 +4157,9 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"expires_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12\x12\n" +
 	"\x04note\x18\x05 \x01(\tR\x04note\x12 \n" +
 	"\venvironment\x18\x06 \x01(\tR\venvironment\x12)\n" +
-	"\x06change\x18\a \x01(\v2\x11.warifu.v1.ChangeR\x06change\"M\n" +
+	"\x06change\x18\a \x01(\v2\x11.warifu.v1.ChangeR\x06change\x12\x1f\n" +
+	"\vall_tenants\x18\b \x01(\bR\n" +
+	"allTenants\"M\n" +
 	"\x11CreateKeyResponse\x12 \n" +
 	"\x03key\x18\x01 \x01(\v2\x0e.warifu.v1.KeyR\x03key\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xbc\x01\n" +
@@ -4220,7 +4330,7 @@ func file_warifu_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_warifu_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_warifu_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_warifu_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_warifu_v1_admin_proto_goTypes = []any{
 	(Resolution)(0),                 // 0: warifu.v1.Resolution
 	(BulkAction)(0),                 // 1: warifu.v1.BulkAction
@@ -4239,169 +4349,173 @@ var file_warifu_v1_admin_proto_goTypes = []any{
 	(*ListAssignmentsResponse)(nil), // 14: warifu.v1.ListAssignmentsResponse
 	(*Assignment)(nil),              // 15: warifu.v1.Assignment
 	(*ResolveClaimsRequest)(nil),    // 16: warifu.v1.ResolveClaimsRequest
-	(*ResolveClaimsResponse)(nil),   // 17: warifu.v1.ResolveClaimsResponse
-	(*Consumer)(nil),                // 18: warifu.v1.Consumer
-	(*ConsumerPolicy)(nil),          // 19: warifu.v1.ConsumerPolicy
-	(*PutConsumerRequest)(nil),      // 20: warifu.v1.PutConsumerRequest
-	(*PutConsumerResponse)(nil),     // 21: warifu.v1.PutConsumerResponse
-	(*GetConsumerRequest)(nil),      // 22: warifu.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 23: warifu.v1.GetConsumerResponse
-	(*ListConsumersRequest)(nil),    // 24: warifu.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 25: warifu.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),   // 26: warifu.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 27: warifu.v1.DeleteConsumerResponse
-	(*Key)(nil),                     // 28: warifu.v1.Key
-	(*CreateKeyRequest)(nil),        // 29: warifu.v1.CreateKeyRequest
-	(*CreateKeyResponse)(nil),       // 30: warifu.v1.CreateKeyResponse
-	(*RotateKeyRequest)(nil),        // 31: warifu.v1.RotateKeyRequest
-	(*RotateKeyResponse)(nil),       // 32: warifu.v1.RotateKeyResponse
-	(*RevokeKeyRequest)(nil),        // 33: warifu.v1.RevokeKeyRequest
-	(*RevokeKeyResponse)(nil),       // 34: warifu.v1.RevokeKeyResponse
-	(*ListKeysRequest)(nil),         // 35: warifu.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),        // 36: warifu.v1.ListKeysResponse
-	(*GetUsageRequest)(nil),         // 37: warifu.v1.GetUsageRequest
-	(*Usage)(nil),                   // 38: warifu.v1.Usage
-	(*ConsumerUsage)(nil),           // 39: warifu.v1.ConsumerUsage
-	(*GetUsageResponse)(nil),        // 40: warifu.v1.GetUsageResponse
-	(*AuditEntry)(nil),              // 41: warifu.v1.AuditEntry
-	(*ListAuditRequest)(nil),        // 42: warifu.v1.ListAuditRequest
-	(*ListAuditResponse)(nil),       // 43: warifu.v1.ListAuditResponse
-	(*Finding)(nil),                 // 44: warifu.v1.Finding
-	(*ListFindingsRequest)(nil),     // 45: warifu.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),    // 46: warifu.v1.ListFindingsResponse
-	(*UpdateFindingRequest)(nil),    // 47: warifu.v1.UpdateFindingRequest
-	(*UpdateFindingResponse)(nil),   // 48: warifu.v1.UpdateFindingResponse
-	(*RotateDataKeyRequest)(nil),    // 49: warifu.v1.RotateDataKeyRequest
-	(*RotateDataKeyResponse)(nil),   // 50: warifu.v1.RotateDataKeyResponse
-	(*ShredResultsRequest)(nil),     // 51: warifu.v1.ShredResultsRequest
-	(*ShredResultsResponse)(nil),    // 52: warifu.v1.ShredResultsResponse
-	(*timestamppb.Timestamp)(nil),   // 53: google.protobuf.Timestamp
-	(State)(0),                      // 54: warifu.v1.State
-	(*durationpb.Duration)(nil),     // 55: google.protobuf.Duration
-	(Outcome)(0),                    // 56: warifu.v1.Outcome
-	(*ClaimRecord)(nil),             // 57: warifu.v1.ClaimRecord
-	(*Completion)(nil),              // 58: warifu.v1.Completion
-	(OnLeaseLoss)(0),                // 59: warifu.v1.OnLeaseLoss
-	(OnUnavailable)(0),              // 60: warifu.v1.OnUnavailable
-	(OnTooOld)(0),                   // 61: warifu.v1.OnTooOld
+	(*ClaimVersion)(nil),            // 17: warifu.v1.ClaimVersion
+	(*ResolveClaimsResponse)(nil),   // 18: warifu.v1.ResolveClaimsResponse
+	(*Consumer)(nil),                // 19: warifu.v1.Consumer
+	(*ConsumerPolicy)(nil),          // 20: warifu.v1.ConsumerPolicy
+	(*PutConsumerRequest)(nil),      // 21: warifu.v1.PutConsumerRequest
+	(*PutConsumerResponse)(nil),     // 22: warifu.v1.PutConsumerResponse
+	(*GetConsumerRequest)(nil),      // 23: warifu.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 24: warifu.v1.GetConsumerResponse
+	(*ListConsumersRequest)(nil),    // 25: warifu.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 26: warifu.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),   // 27: warifu.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 28: warifu.v1.DeleteConsumerResponse
+	(*Key)(nil),                     // 29: warifu.v1.Key
+	(*CreateKeyRequest)(nil),        // 30: warifu.v1.CreateKeyRequest
+	(*CreateKeyResponse)(nil),       // 31: warifu.v1.CreateKeyResponse
+	(*RotateKeyRequest)(nil),        // 32: warifu.v1.RotateKeyRequest
+	(*RotateKeyResponse)(nil),       // 33: warifu.v1.RotateKeyResponse
+	(*RevokeKeyRequest)(nil),        // 34: warifu.v1.RevokeKeyRequest
+	(*RevokeKeyResponse)(nil),       // 35: warifu.v1.RevokeKeyResponse
+	(*ListKeysRequest)(nil),         // 36: warifu.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),        // 37: warifu.v1.ListKeysResponse
+	(*GetUsageRequest)(nil),         // 38: warifu.v1.GetUsageRequest
+	(*Usage)(nil),                   // 39: warifu.v1.Usage
+	(*ConsumerUsage)(nil),           // 40: warifu.v1.ConsumerUsage
+	(*GetUsageResponse)(nil),        // 41: warifu.v1.GetUsageResponse
+	(*AuditEntry)(nil),              // 42: warifu.v1.AuditEntry
+	(*ListAuditRequest)(nil),        // 43: warifu.v1.ListAuditRequest
+	(*ListAuditResponse)(nil),       // 44: warifu.v1.ListAuditResponse
+	(*Finding)(nil),                 // 45: warifu.v1.Finding
+	(*ListFindingsRequest)(nil),     // 46: warifu.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),    // 47: warifu.v1.ListFindingsResponse
+	(*UpdateFindingRequest)(nil),    // 48: warifu.v1.UpdateFindingRequest
+	(*UpdateFindingResponse)(nil),   // 49: warifu.v1.UpdateFindingResponse
+	(*RotateDataKeyRequest)(nil),    // 50: warifu.v1.RotateDataKeyRequest
+	(*RotateDataKeyResponse)(nil),   // 51: warifu.v1.RotateDataKeyResponse
+	(*ShredResultsRequest)(nil),     // 52: warifu.v1.ShredResultsRequest
+	(*ShredResultsResponse)(nil),    // 53: warifu.v1.ShredResultsResponse
+	(*timestamppb.Timestamp)(nil),   // 54: google.protobuf.Timestamp
+	(State)(0),                      // 55: warifu.v1.State
+	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
+	(Outcome)(0),                    // 57: warifu.v1.Outcome
+	(*ClaimRecord)(nil),             // 58: warifu.v1.ClaimRecord
+	(*Completion)(nil),              // 59: warifu.v1.Completion
+	(OnLeaseLoss)(0),                // 60: warifu.v1.OnLeaseLoss
+	(OnUnavailable)(0),              // 61: warifu.v1.OnUnavailable
+	(OnTooOld)(0),                   // 62: warifu.v1.OnTooOld
 }
 var file_warifu_v1_admin_proto_depIdxs = []int32{
-	53, // 0: warifu.v1.Consequence.counted_at:type_name -> google.protobuf.Timestamp
-	54, // 1: warifu.v1.ListClaimsRequest.states:type_name -> warifu.v1.State
-	55, // 2: warifu.v1.ListClaimsRequest.age_min:type_name -> google.protobuf.Duration
-	56, // 3: warifu.v1.ListClaimsRequest.outcomes:type_name -> warifu.v1.Outcome
-	57, // 4: warifu.v1.ListClaimsResponse.claims:type_name -> warifu.v1.ClaimRecord
+	54, // 0: warifu.v1.Consequence.counted_at:type_name -> google.protobuf.Timestamp
+	55, // 1: warifu.v1.ListClaimsRequest.states:type_name -> warifu.v1.State
+	56, // 2: warifu.v1.ListClaimsRequest.age_min:type_name -> google.protobuf.Duration
+	57, // 3: warifu.v1.ListClaimsRequest.outcomes:type_name -> warifu.v1.Outcome
+	58, // 4: warifu.v1.ListClaimsResponse.claims:type_name -> warifu.v1.ClaimRecord
 	0,  // 5: warifu.v1.ResolveClaimRequest.resolution:type_name -> warifu.v1.Resolution
-	58, // 6: warifu.v1.ResolveClaimRequest.completion:type_name -> warifu.v1.Completion
-	54, // 7: warifu.v1.ResolveClaimRequest.expected_state:type_name -> warifu.v1.State
-	57, // 8: warifu.v1.ResolveClaimResponse.record:type_name -> warifu.v1.ClaimRecord
-	54, // 9: warifu.v1.ForgetClaimRequest.expected_state:type_name -> warifu.v1.State
-	57, // 10: warifu.v1.ForgetClaimResponse.record:type_name -> warifu.v1.ClaimRecord
+	59, // 6: warifu.v1.ResolveClaimRequest.completion:type_name -> warifu.v1.Completion
+	55, // 7: warifu.v1.ResolveClaimRequest.expected_state:type_name -> warifu.v1.State
+	58, // 8: warifu.v1.ResolveClaimResponse.record:type_name -> warifu.v1.ClaimRecord
+	55, // 9: warifu.v1.ForgetClaimRequest.expected_state:type_name -> warifu.v1.State
+	58, // 10: warifu.v1.ForgetClaimResponse.record:type_name -> warifu.v1.ClaimRecord
 	15, // 11: warifu.v1.ListAssignmentsResponse.assignments:type_name -> warifu.v1.Assignment
-	53, // 12: warifu.v1.Assignment.assigned_time:type_name -> google.protobuf.Timestamp
-	54, // 13: warifu.v1.ResolveClaimsRequest.states:type_name -> warifu.v1.State
-	55, // 14: warifu.v1.ResolveClaimsRequest.age_min:type_name -> google.protobuf.Duration
+	54, // 12: warifu.v1.Assignment.assigned_time:type_name -> google.protobuf.Timestamp
+	55, // 13: warifu.v1.ResolveClaimsRequest.states:type_name -> warifu.v1.State
+	56, // 14: warifu.v1.ResolveClaimsRequest.age_min:type_name -> google.protobuf.Duration
 	1,  // 15: warifu.v1.ResolveClaimsRequest.action:type_name -> warifu.v1.BulkAction
-	58, // 16: warifu.v1.ResolveClaimsRequest.completion:type_name -> warifu.v1.Completion
-	56, // 17: warifu.v1.ResolveClaimsRequest.outcomes:type_name -> warifu.v1.Outcome
-	19, // 18: warifu.v1.Consumer.policy:type_name -> warifu.v1.ConsumerPolicy
-	53, // 19: warifu.v1.Consumer.created_at:type_name -> google.protobuf.Timestamp
-	53, // 20: warifu.v1.Consumer.updated_at:type_name -> google.protobuf.Timestamp
-	59, // 21: warifu.v1.ConsumerPolicy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
-	60, // 22: warifu.v1.ConsumerPolicy.on_unavailable:type_name -> warifu.v1.OnUnavailable
-	55, // 23: warifu.v1.ConsumerPolicy.redelivery_window:type_name -> google.protobuf.Duration
-	55, // 24: warifu.v1.ConsumerPolicy.retention:type_name -> google.protobuf.Duration
-	55, // 25: warifu.v1.ConsumerPolicy.lease_default:type_name -> google.protobuf.Duration
-	55, // 26: warifu.v1.ConsumerPolicy.lease_max:type_name -> google.protobuf.Duration
-	55, // 27: warifu.v1.ConsumerPolicy.hold_max:type_name -> google.protobuf.Duration
-	61, // 28: warifu.v1.ConsumerPolicy.on_too_old:type_name -> warifu.v1.OnTooOld
-	19, // 29: warifu.v1.PutConsumerRequest.policy:type_name -> warifu.v1.ConsumerPolicy
-	3,  // 30: warifu.v1.PutConsumerRequest.change:type_name -> warifu.v1.Change
-	18, // 31: warifu.v1.PutConsumerResponse.consumer:type_name -> warifu.v1.Consumer
-	4,  // 32: warifu.v1.PutConsumerResponse.consequence:type_name -> warifu.v1.Consequence
-	18, // 33: warifu.v1.GetConsumerResponse.consumer:type_name -> warifu.v1.Consumer
-	18, // 34: warifu.v1.ListConsumersResponse.consumers:type_name -> warifu.v1.Consumer
-	3,  // 35: warifu.v1.DeleteConsumerRequest.change:type_name -> warifu.v1.Change
-	4,  // 36: warifu.v1.DeleteConsumerResponse.consequence:type_name -> warifu.v1.Consequence
-	53, // 37: warifu.v1.Key.expires_at:type_name -> google.protobuf.Timestamp
-	53, // 38: warifu.v1.Key.revoked_at:type_name -> google.protobuf.Timestamp
-	53, // 39: warifu.v1.Key.last_used_at:type_name -> google.protobuf.Timestamp
-	53, // 40: warifu.v1.Key.created_at:type_name -> google.protobuf.Timestamp
-	53, // 41: warifu.v1.Key.rotated_at:type_name -> google.protobuf.Timestamp
-	53, // 42: warifu.v1.Key.first_expires_at:type_name -> google.protobuf.Timestamp
-	53, // 43: warifu.v1.CreateKeyRequest.expires_at:type_name -> google.protobuf.Timestamp
-	3,  // 44: warifu.v1.CreateKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 45: warifu.v1.CreateKeyResponse.key:type_name -> warifu.v1.Key
-	55, // 46: warifu.v1.RotateKeyRequest.overlap:type_name -> google.protobuf.Duration
-	3,  // 47: warifu.v1.RotateKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 48: warifu.v1.RotateKeyResponse.key:type_name -> warifu.v1.Key
-	28, // 49: warifu.v1.RotateKeyResponse.old:type_name -> warifu.v1.Key
-	3,  // 50: warifu.v1.RevokeKeyRequest.change:type_name -> warifu.v1.Change
-	28, // 51: warifu.v1.RevokeKeyResponse.key:type_name -> warifu.v1.Key
-	28, // 52: warifu.v1.ListKeysResponse.keys:type_name -> warifu.v1.Key
-	38, // 53: warifu.v1.GetUsageResponse.usage:type_name -> warifu.v1.Usage
-	39, // 54: warifu.v1.GetUsageResponse.consumers:type_name -> warifu.v1.ConsumerUsage
-	53, // 55: warifu.v1.GetUsageResponse.counted_at:type_name -> google.protobuf.Timestamp
-	53, // 56: warifu.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	53, // 57: warifu.v1.ListAuditRequest.from:type_name -> google.protobuf.Timestamp
-	53, // 58: warifu.v1.ListAuditRequest.until:type_name -> google.protobuf.Timestamp
-	41, // 59: warifu.v1.ListAuditResponse.entries:type_name -> warifu.v1.AuditEntry
-	2,  // 60: warifu.v1.Finding.state:type_name -> warifu.v1.FindingState
-	53, // 61: warifu.v1.Finding.created_at:type_name -> google.protobuf.Timestamp
-	53, // 62: warifu.v1.Finding.updated_at:type_name -> google.protobuf.Timestamp
-	2,  // 63: warifu.v1.ListFindingsRequest.states:type_name -> warifu.v1.FindingState
-	44, // 64: warifu.v1.ListFindingsResponse.findings:type_name -> warifu.v1.Finding
-	2,  // 65: warifu.v1.UpdateFindingRequest.state:type_name -> warifu.v1.FindingState
-	3,  // 66: warifu.v1.UpdateFindingRequest.change:type_name -> warifu.v1.Change
-	44, // 67: warifu.v1.UpdateFindingResponse.finding:type_name -> warifu.v1.Finding
-	3,  // 68: warifu.v1.RotateDataKeyRequest.change:type_name -> warifu.v1.Change
-	3,  // 69: warifu.v1.ShredResultsRequest.change:type_name -> warifu.v1.Change
-	4,  // 70: warifu.v1.ShredResultsResponse.consequence:type_name -> warifu.v1.Consequence
-	5,  // 71: warifu.v1.ClaimAdminService.ListClaims:input_type -> warifu.v1.ListClaimsRequest
-	7,  // 72: warifu.v1.ClaimAdminService.ResolveClaim:input_type -> warifu.v1.ResolveClaimRequest
-	9,  // 73: warifu.v1.ClaimAdminService.ForgetClaim:input_type -> warifu.v1.ForgetClaimRequest
-	16, // 74: warifu.v1.ClaimAdminService.ResolveClaims:input_type -> warifu.v1.ResolveClaimsRequest
-	11, // 75: warifu.v1.ClaimAdminService.AssignClaim:input_type -> warifu.v1.AssignClaimRequest
-	13, // 76: warifu.v1.ClaimAdminService.ListAssignments:input_type -> warifu.v1.ListAssignmentsRequest
-	20, // 77: warifu.v1.TenantAdminService.PutConsumer:input_type -> warifu.v1.PutConsumerRequest
-	22, // 78: warifu.v1.TenantAdminService.GetConsumer:input_type -> warifu.v1.GetConsumerRequest
-	24, // 79: warifu.v1.TenantAdminService.ListConsumers:input_type -> warifu.v1.ListConsumersRequest
-	26, // 80: warifu.v1.TenantAdminService.DeleteConsumer:input_type -> warifu.v1.DeleteConsumerRequest
-	29, // 81: warifu.v1.TenantAdminService.CreateKey:input_type -> warifu.v1.CreateKeyRequest
-	31, // 82: warifu.v1.TenantAdminService.RotateKey:input_type -> warifu.v1.RotateKeyRequest
-	33, // 83: warifu.v1.TenantAdminService.RevokeKey:input_type -> warifu.v1.RevokeKeyRequest
-	35, // 84: warifu.v1.TenantAdminService.ListKeys:input_type -> warifu.v1.ListKeysRequest
-	37, // 85: warifu.v1.TenantAdminService.GetUsage:input_type -> warifu.v1.GetUsageRequest
-	42, // 86: warifu.v1.TenantAdminService.ListAudit:input_type -> warifu.v1.ListAuditRequest
-	45, // 87: warifu.v1.TenantAdminService.ListFindings:input_type -> warifu.v1.ListFindingsRequest
-	47, // 88: warifu.v1.TenantAdminService.UpdateFinding:input_type -> warifu.v1.UpdateFindingRequest
-	49, // 89: warifu.v1.TenantAdminService.RotateDataKey:input_type -> warifu.v1.RotateDataKeyRequest
-	51, // 90: warifu.v1.TenantAdminService.ShredResults:input_type -> warifu.v1.ShredResultsRequest
-	6,  // 91: warifu.v1.ClaimAdminService.ListClaims:output_type -> warifu.v1.ListClaimsResponse
-	8,  // 92: warifu.v1.ClaimAdminService.ResolveClaim:output_type -> warifu.v1.ResolveClaimResponse
-	10, // 93: warifu.v1.ClaimAdminService.ForgetClaim:output_type -> warifu.v1.ForgetClaimResponse
-	17, // 94: warifu.v1.ClaimAdminService.ResolveClaims:output_type -> warifu.v1.ResolveClaimsResponse
-	12, // 95: warifu.v1.ClaimAdminService.AssignClaim:output_type -> warifu.v1.AssignClaimResponse
-	14, // 96: warifu.v1.ClaimAdminService.ListAssignments:output_type -> warifu.v1.ListAssignmentsResponse
-	21, // 97: warifu.v1.TenantAdminService.PutConsumer:output_type -> warifu.v1.PutConsumerResponse
-	23, // 98: warifu.v1.TenantAdminService.GetConsumer:output_type -> warifu.v1.GetConsumerResponse
-	25, // 99: warifu.v1.TenantAdminService.ListConsumers:output_type -> warifu.v1.ListConsumersResponse
-	27, // 100: warifu.v1.TenantAdminService.DeleteConsumer:output_type -> warifu.v1.DeleteConsumerResponse
-	30, // 101: warifu.v1.TenantAdminService.CreateKey:output_type -> warifu.v1.CreateKeyResponse
-	32, // 102: warifu.v1.TenantAdminService.RotateKey:output_type -> warifu.v1.RotateKeyResponse
-	34, // 103: warifu.v1.TenantAdminService.RevokeKey:output_type -> warifu.v1.RevokeKeyResponse
-	36, // 104: warifu.v1.TenantAdminService.ListKeys:output_type -> warifu.v1.ListKeysResponse
-	40, // 105: warifu.v1.TenantAdminService.GetUsage:output_type -> warifu.v1.GetUsageResponse
-	43, // 106: warifu.v1.TenantAdminService.ListAudit:output_type -> warifu.v1.ListAuditResponse
-	46, // 107: warifu.v1.TenantAdminService.ListFindings:output_type -> warifu.v1.ListFindingsResponse
-	48, // 108: warifu.v1.TenantAdminService.UpdateFinding:output_type -> warifu.v1.UpdateFindingResponse
-	50, // 109: warifu.v1.TenantAdminService.RotateDataKey:output_type -> warifu.v1.RotateDataKeyResponse
-	52, // 110: warifu.v1.TenantAdminService.ShredResults:output_type -> warifu.v1.ShredResultsResponse
-	91, // [91:111] is the sub-list for method output_type
-	71, // [71:91] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	59, // 16: warifu.v1.ResolveClaimsRequest.completion:type_name -> warifu.v1.Completion
+	57, // 17: warifu.v1.ResolveClaimsRequest.outcomes:type_name -> warifu.v1.Outcome
+	17, // 18: warifu.v1.ResolveClaimsRequest.claims:type_name -> warifu.v1.ClaimVersion
+	55, // 19: warifu.v1.ClaimVersion.state:type_name -> warifu.v1.State
+	17, // 20: warifu.v1.ResolveClaimsResponse.claims:type_name -> warifu.v1.ClaimVersion
+	20, // 21: warifu.v1.Consumer.policy:type_name -> warifu.v1.ConsumerPolicy
+	54, // 22: warifu.v1.Consumer.created_at:type_name -> google.protobuf.Timestamp
+	54, // 23: warifu.v1.Consumer.updated_at:type_name -> google.protobuf.Timestamp
+	60, // 24: warifu.v1.ConsumerPolicy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
+	61, // 25: warifu.v1.ConsumerPolicy.on_unavailable:type_name -> warifu.v1.OnUnavailable
+	56, // 26: warifu.v1.ConsumerPolicy.redelivery_window:type_name -> google.protobuf.Duration
+	56, // 27: warifu.v1.ConsumerPolicy.retention:type_name -> google.protobuf.Duration
+	56, // 28: warifu.v1.ConsumerPolicy.lease_default:type_name -> google.protobuf.Duration
+	56, // 29: warifu.v1.ConsumerPolicy.lease_max:type_name -> google.protobuf.Duration
+	56, // 30: warifu.v1.ConsumerPolicy.hold_max:type_name -> google.protobuf.Duration
+	62, // 31: warifu.v1.ConsumerPolicy.on_too_old:type_name -> warifu.v1.OnTooOld
+	20, // 32: warifu.v1.PutConsumerRequest.policy:type_name -> warifu.v1.ConsumerPolicy
+	3,  // 33: warifu.v1.PutConsumerRequest.change:type_name -> warifu.v1.Change
+	19, // 34: warifu.v1.PutConsumerResponse.consumer:type_name -> warifu.v1.Consumer
+	4,  // 35: warifu.v1.PutConsumerResponse.consequence:type_name -> warifu.v1.Consequence
+	19, // 36: warifu.v1.GetConsumerResponse.consumer:type_name -> warifu.v1.Consumer
+	19, // 37: warifu.v1.ListConsumersResponse.consumers:type_name -> warifu.v1.Consumer
+	3,  // 38: warifu.v1.DeleteConsumerRequest.change:type_name -> warifu.v1.Change
+	4,  // 39: warifu.v1.DeleteConsumerResponse.consequence:type_name -> warifu.v1.Consequence
+	54, // 40: warifu.v1.Key.expires_at:type_name -> google.protobuf.Timestamp
+	54, // 41: warifu.v1.Key.revoked_at:type_name -> google.protobuf.Timestamp
+	54, // 42: warifu.v1.Key.last_used_at:type_name -> google.protobuf.Timestamp
+	54, // 43: warifu.v1.Key.created_at:type_name -> google.protobuf.Timestamp
+	54, // 44: warifu.v1.Key.rotated_at:type_name -> google.protobuf.Timestamp
+	54, // 45: warifu.v1.Key.first_expires_at:type_name -> google.protobuf.Timestamp
+	54, // 46: warifu.v1.CreateKeyRequest.expires_at:type_name -> google.protobuf.Timestamp
+	3,  // 47: warifu.v1.CreateKeyRequest.change:type_name -> warifu.v1.Change
+	29, // 48: warifu.v1.CreateKeyResponse.key:type_name -> warifu.v1.Key
+	56, // 49: warifu.v1.RotateKeyRequest.overlap:type_name -> google.protobuf.Duration
+	3,  // 50: warifu.v1.RotateKeyRequest.change:type_name -> warifu.v1.Change
+	29, // 51: warifu.v1.RotateKeyResponse.key:type_name -> warifu.v1.Key
+	29, // 52: warifu.v1.RotateKeyResponse.old:type_name -> warifu.v1.Key
+	3,  // 53: warifu.v1.RevokeKeyRequest.change:type_name -> warifu.v1.Change
+	29, // 54: warifu.v1.RevokeKeyResponse.key:type_name -> warifu.v1.Key
+	29, // 55: warifu.v1.ListKeysResponse.keys:type_name -> warifu.v1.Key
+	39, // 56: warifu.v1.GetUsageResponse.usage:type_name -> warifu.v1.Usage
+	40, // 57: warifu.v1.GetUsageResponse.consumers:type_name -> warifu.v1.ConsumerUsage
+	54, // 58: warifu.v1.GetUsageResponse.counted_at:type_name -> google.protobuf.Timestamp
+	54, // 59: warifu.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	54, // 60: warifu.v1.ListAuditRequest.from:type_name -> google.protobuf.Timestamp
+	54, // 61: warifu.v1.ListAuditRequest.until:type_name -> google.protobuf.Timestamp
+	42, // 62: warifu.v1.ListAuditResponse.entries:type_name -> warifu.v1.AuditEntry
+	2,  // 63: warifu.v1.Finding.state:type_name -> warifu.v1.FindingState
+	54, // 64: warifu.v1.Finding.created_at:type_name -> google.protobuf.Timestamp
+	54, // 65: warifu.v1.Finding.updated_at:type_name -> google.protobuf.Timestamp
+	2,  // 66: warifu.v1.ListFindingsRequest.states:type_name -> warifu.v1.FindingState
+	45, // 67: warifu.v1.ListFindingsResponse.findings:type_name -> warifu.v1.Finding
+	2,  // 68: warifu.v1.UpdateFindingRequest.state:type_name -> warifu.v1.FindingState
+	3,  // 69: warifu.v1.UpdateFindingRequest.change:type_name -> warifu.v1.Change
+	45, // 70: warifu.v1.UpdateFindingResponse.finding:type_name -> warifu.v1.Finding
+	3,  // 71: warifu.v1.RotateDataKeyRequest.change:type_name -> warifu.v1.Change
+	3,  // 72: warifu.v1.ShredResultsRequest.change:type_name -> warifu.v1.Change
+	4,  // 73: warifu.v1.ShredResultsResponse.consequence:type_name -> warifu.v1.Consequence
+	5,  // 74: warifu.v1.ClaimAdminService.ListClaims:input_type -> warifu.v1.ListClaimsRequest
+	7,  // 75: warifu.v1.ClaimAdminService.ResolveClaim:input_type -> warifu.v1.ResolveClaimRequest
+	9,  // 76: warifu.v1.ClaimAdminService.ForgetClaim:input_type -> warifu.v1.ForgetClaimRequest
+	16, // 77: warifu.v1.ClaimAdminService.ResolveClaims:input_type -> warifu.v1.ResolveClaimsRequest
+	11, // 78: warifu.v1.ClaimAdminService.AssignClaim:input_type -> warifu.v1.AssignClaimRequest
+	13, // 79: warifu.v1.ClaimAdminService.ListAssignments:input_type -> warifu.v1.ListAssignmentsRequest
+	21, // 80: warifu.v1.TenantAdminService.PutConsumer:input_type -> warifu.v1.PutConsumerRequest
+	23, // 81: warifu.v1.TenantAdminService.GetConsumer:input_type -> warifu.v1.GetConsumerRequest
+	25, // 82: warifu.v1.TenantAdminService.ListConsumers:input_type -> warifu.v1.ListConsumersRequest
+	27, // 83: warifu.v1.TenantAdminService.DeleteConsumer:input_type -> warifu.v1.DeleteConsumerRequest
+	30, // 84: warifu.v1.TenantAdminService.CreateKey:input_type -> warifu.v1.CreateKeyRequest
+	32, // 85: warifu.v1.TenantAdminService.RotateKey:input_type -> warifu.v1.RotateKeyRequest
+	34, // 86: warifu.v1.TenantAdminService.RevokeKey:input_type -> warifu.v1.RevokeKeyRequest
+	36, // 87: warifu.v1.TenantAdminService.ListKeys:input_type -> warifu.v1.ListKeysRequest
+	38, // 88: warifu.v1.TenantAdminService.GetUsage:input_type -> warifu.v1.GetUsageRequest
+	43, // 89: warifu.v1.TenantAdminService.ListAudit:input_type -> warifu.v1.ListAuditRequest
+	46, // 90: warifu.v1.TenantAdminService.ListFindings:input_type -> warifu.v1.ListFindingsRequest
+	48, // 91: warifu.v1.TenantAdminService.UpdateFinding:input_type -> warifu.v1.UpdateFindingRequest
+	50, // 92: warifu.v1.TenantAdminService.RotateDataKey:input_type -> warifu.v1.RotateDataKeyRequest
+	52, // 93: warifu.v1.TenantAdminService.ShredResults:input_type -> warifu.v1.ShredResultsRequest
+	6,  // 94: warifu.v1.ClaimAdminService.ListClaims:output_type -> warifu.v1.ListClaimsResponse
+	8,  // 95: warifu.v1.ClaimAdminService.ResolveClaim:output_type -> warifu.v1.ResolveClaimResponse
+	10, // 96: warifu.v1.ClaimAdminService.ForgetClaim:output_type -> warifu.v1.ForgetClaimResponse
+	18, // 97: warifu.v1.ClaimAdminService.ResolveClaims:output_type -> warifu.v1.ResolveClaimsResponse
+	12, // 98: warifu.v1.ClaimAdminService.AssignClaim:output_type -> warifu.v1.AssignClaimResponse
+	14, // 99: warifu.v1.ClaimAdminService.ListAssignments:output_type -> warifu.v1.ListAssignmentsResponse
+	22, // 100: warifu.v1.TenantAdminService.PutConsumer:output_type -> warifu.v1.PutConsumerResponse
+	24, // 101: warifu.v1.TenantAdminService.GetConsumer:output_type -> warifu.v1.GetConsumerResponse
+	26, // 102: warifu.v1.TenantAdminService.ListConsumers:output_type -> warifu.v1.ListConsumersResponse
+	28, // 103: warifu.v1.TenantAdminService.DeleteConsumer:output_type -> warifu.v1.DeleteConsumerResponse
+	31, // 104: warifu.v1.TenantAdminService.CreateKey:output_type -> warifu.v1.CreateKeyResponse
+	33, // 105: warifu.v1.TenantAdminService.RotateKey:output_type -> warifu.v1.RotateKeyResponse
+	35, // 106: warifu.v1.TenantAdminService.RevokeKey:output_type -> warifu.v1.RevokeKeyResponse
+	37, // 107: warifu.v1.TenantAdminService.ListKeys:output_type -> warifu.v1.ListKeysResponse
+	41, // 108: warifu.v1.TenantAdminService.GetUsage:output_type -> warifu.v1.GetUsageResponse
+	44, // 109: warifu.v1.TenantAdminService.ListAudit:output_type -> warifu.v1.ListAuditResponse
+	47, // 110: warifu.v1.TenantAdminService.ListFindings:output_type -> warifu.v1.ListFindingsResponse
+	49, // 111: warifu.v1.TenantAdminService.UpdateFinding:output_type -> warifu.v1.UpdateFindingResponse
+	51, // 112: warifu.v1.TenantAdminService.RotateDataKey:output_type -> warifu.v1.RotateDataKeyResponse
+	53, // 113: warifu.v1.TenantAdminService.ShredResults:output_type -> warifu.v1.ShredResultsResponse
+	94, // [94:114] is the sub-list for method output_type
+	74, // [74:94] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_admin_proto_init() }
@@ -4416,7 +4530,7 @@ func file_warifu_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warifu_v1_admin_proto_rawDesc), len(file_warifu_v1_admin_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -168,8 +168,10 @@ func (x *PutGroupBindingRequest) GetChange() *Change {
 }
 
 type PutGroupBindingResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Binding       *GroupBinding          `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Binding *GroupBinding          `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	// As in PutConsumerResponse.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,6 +209,13 @@ func (*PutGroupBindingResponse) Descriptor() ([]byte, []int) {
 func (x *PutGroupBindingResponse) GetBinding() *GroupBinding {
 	if x != nil {
 		return x.Binding
+	}
+	return nil
+}
+
+func (x *PutGroupBindingResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -413,9 +422,10 @@ const file_warifu_v1_groups_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
 	"\x06scopes\x18\x03 \x03(\tR\x06scopes\x12)\n" +
-	"\x06change\x18\x04 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"L\n" +
+	"\x06change\x18\x04 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"h\n" +
 	"\x17PutGroupBindingResponse\x121\n" +
-	"\abinding\x18\x01 \x01(\v2\x17.warifu.v1.GroupBindingR\abinding\"t\n" +
+	"\abinding\x18\x01 \x01(\v2\x17.warifu.v1.GroupBindingR\abinding\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"t\n" +
 	"\x19DeleteGroupBindingRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12)\n" +

@@ -392,7 +392,9 @@ type PutWebhookResponse struct {
 	Webhook *Webhook               `protobuf:"bytes,1,opt,name=webhook,proto3" json:"webhook,omitempty"`
 	// The signing secret, if this call created or rotated it. No other response includes it, not
 	// even that of a retry.
-	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	// As in PutConsumerResponse.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -439,6 +441,13 @@ func (x *PutWebhookResponse) GetSecret() string {
 		return x.Secret
 	}
 	return ""
+}
+
+func (x *PutWebhookResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type DeleteWebhookRequest struct {
@@ -659,10 +668,11 @@ const file_warifu_v1_webhook_proto_rawDesc = "" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12$\n" +
 	"\x0eomit_event_ids\x18\x03 \x01(\bR\fomitEventIds\x12#\n" +
 	"\rrotate_secret\x18\x04 \x01(\bR\frotateSecret\x12)\n" +
-	"\x06change\x18\x05 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"Z\n" +
+	"\x06change\x18\x05 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"v\n" +
 	"\x12PutWebhookResponse\x12,\n" +
 	"\awebhook\x18\x01 \x01(\v2\x12.warifu.v1.WebhookR\awebhook\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"Y\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"Y\n" +
 	"\x14DeleteWebhookRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12)\n" +
 	"\x06change\x18\x02 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"\x17\n" +

@@ -155,7 +155,7 @@ type ClaimAdminServiceClient interface {
 	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
 	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
-	// filter. Each call handles one page. Scope: resolve.
+	// filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
 	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
 	// not change, and the assignment expires after 30 days. Scope: resolve.
@@ -182,7 +182,7 @@ type ClaimAdminServiceHandler interface {
 	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
 	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
-	// filter. Each call handles one page. Scope: resolve.
+	// filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
 	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
 	// not change, and the assignment expires after 30 days. Scope: resolve.
@@ -489,6 +489,7 @@ type TenantAdminServiceClient interface {
 	// same lifetime starting now. The old key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
 	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
+	// The last valid key with the admin:platform scope cannot be revoked. Rotate it instead.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
 	// ListKeys lists API keys, including the latest 1,000 revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)
@@ -534,6 +535,7 @@ type TenantAdminServiceHandler interface {
 	// same lifetime starting now. The old key expires after an overlap period.
 	RotateKey(context.Context, *v1.RotateKeyRequest) (*v1.RotateKeyResponse, error)
 	// RevokeKey revokes an API key. Every server rejects the key within 5 s.
+	// The last valid key with the admin:platform scope cannot be revoked. Rotate it instead.
 	RevokeKey(context.Context, *v1.RevokeKeyRequest) (*v1.RevokeKeyResponse, error)
 	// ListKeys lists API keys, including the latest 1,000 revoked and expired ones, ordered by ID.
 	ListKeys(context.Context, *v1.ListKeysRequest) (*v1.ListKeysResponse, error)

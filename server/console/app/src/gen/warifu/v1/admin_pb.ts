@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/admin.proto.
  */
 export const file_warifu_v1_admin: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJpZnUvdjEvYWRtaW4ucHJvdG8SCXdhcmlmdS52MSJWCgZDaGFuZ2USDgoGcmVhc29uGAEgASgJEhEKCWNoYW5nZV9pZBgCIAEoCRIPCgdkcnlfcnVuGAMgASgIEhgKEGV4cGVjdGVkX3ZlcnNpb24YBCABKAMiigEKC0NvbnNlcXVlbmNlEhUKDXJldGFpbmVkX2tleXMYASABKAMSEwoLbGl2ZV9sZWFzZXMYAiABKAMSEAoIaW5fZG91YnQYAyABKAMSLgoKY291bnRlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFbm90ZXMYBSADKAkikgIKEUxpc3RDbGFpbXNSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhcKD2V2ZW50X2lkX3ByZWZpeBgCIAEoCRIgCgZzdGF0ZXMYAyADKA4yEC53YXJpZnUudjEuU3RhdGUSEQoJcGFnZV9zaXplGAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkSDgoGdGVuYW50GAYgASgJEioKB2FnZV9taW4YByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJAoIb3V0Y29tZXMYCCADKA4yEi53YXJpZnUudjEuT3V0Y29tZRIUCgxhdHRlbXB0c19taW4YCSABKA0SEQoJcmVmZXJlbmNlGAogASgJImYKEkxpc3RDbGFpbXNSZXNwb25zZRImCgZjbGFpbXMYASADKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEg8KB3NjYW5uZWQYAyABKA0ihQIKE1Jlc29sdmVDbGFpbVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEikKCnJlc29sdXRpb24YBCABKA4yFS53YXJpZnUudjEuUmVzb2x1dGlvbhIpCgpjb21wbGV0aW9uGAUgASgLMhUud2FyaWZ1LnYxLkNvbXBsZXRpb24SFgoOZXhwZWN0ZWRfZmVuY2UYBiABKAMSKAoOZXhwZWN0ZWRfc3RhdGUYByABKA4yEC53YXJpZnUudjEuU3RhdGUSDgoGcmVhc29uGAggASgJEhIKCnVuZmluaXNoZWQYCSABKAgiPgoUUmVzb2x2ZUNsYWltUmVzcG9uc2USJgoGcmVjb3JkGAEgASgLMhYud2FyaWZ1LnYxLkNsYWltUmVjb3JkIpoBChJGb3JnZXRDbGFpbVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhYKDmV4cGVjdGVkX2ZlbmNlGAQgASgDEigKDmV4cGVjdGVkX3N0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlEg4KBnJlYXNvbhgGIAEoCSI9ChNGb3JnZXRDbGFpbVJlc3BvbnNlEiYKBnJlY29yZBgBIAEoCzIWLndhcmlmdS52MS5DbGFpbVJlY29yZCKCAQoSQXNzaWduQ2xhaW1SZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIWCg5leHBlY3RlZF9mZW5jZRgEIAEoAxIQCghhc3NpZ25lZRgFIAEoCRIOCgZyZWFzb24YBiABKAkiFQoTQXNzaWduQ2xhaW1SZXNwb25zZSIoChZMaXN0QXNzaWdubWVudHNSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSJFChdMaXN0QXNzaWdubWVudHNSZXNwb25zZRIqCgthc3NpZ25tZW50cxgBIAMoCzIVLndhcmlmdS52MS5Bc3NpZ25tZW50IoQBCgpBc3NpZ25tZW50EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEg0KBWZlbmNlGAMgASgDEhAKCGFzc2lnbmVlGAQgASgJEjEKDWFzc2lnbmVkX3RpbWUYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIuICChRSZXNvbHZlQ2xhaW1zUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSFwoPZXZlbnRfaWRfcHJlZml4GAMgASgJEiAKBnN0YXRlcxgEIAMoDjIQLndhcmlmdS52MS5TdGF0ZRIqCgdhZ2VfbWluGAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiUKBmFjdGlvbhgGIAEoDjIVLndhcmlmdS52MS5CdWxrQWN0aW9uEikKCmNvbXBsZXRpb24YByABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIOCgZyZWFzb24YCCABKAkSDwoHZHJ5X3J1bhgJIAEoCBISCgpwYWdlX3Rva2VuGAogASgJEiQKCG91dGNvbWVzGAsgAygOMhIud2FyaWZ1LnYxLk91dGNvbWUSFAoMYXR0ZW1wdHNfbWluGAwgASgNInUKFVJlc29sdmVDbGFpbXNSZXNwb25zZRIPCgdtYXRjaGVkGAEgASgNEg8KB2NoYW5nZWQYAiABKA0SEAoIbW92ZWRfb24YAyABKA0SFwoPbmV4dF9wYWdlX3Rva2VuGAQgASgJEg8KB3NjYW5uZWQYBSABKA0i+wEKCENvbnN1bWVyEgwKBG5hbWUYASABKAkSKQoGcG9saWN5GAIgASgLMhkud2FyaWZ1LnYxLkNvbnN1bWVyUG9saWN5EgwKBG5vdGUYAyABKAkSDwoHdmVyc2lvbhgEIAEoAxIuCgpjcmVhdGVkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgp1cGRhdGVkX2F0GAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIWCg5wb2xpY3lfdmVyc2lvbhgHIAEoCRIOCgZsYWJlbHMYCCADKAkSDwoHYWxpYXNlcxgJIAMoCSLCBAoOQ29uc3VtZXJQb2xpY3kSLQoNb25fbGVhc2VfbG9zcxgBIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIwCg5vbl91bmF2YWlsYWJsZRgCIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEh0KFWFjY2VwdF9ob2xkX2ZhaWxfb3BlbhgDIAEoCBI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNbGVhc2VfZGVmYXVsdBgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglsZWFzZV9tYXgYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoIaG9sZF9tYXgYCCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMYXR0ZW1wdHNfbWF4GAkgASgNEhgKEHJlc3VsdF9ieXRlc19tYXgYCiABKA0SFwoPZGlnZXN0X3JlcXVpcmVkGAsgASgIEh8KF2FjY2VwdF9ub19jb21tb25fc2NoZW1lGAwgASgIEg8KB3NsaWRpbmcYDSABKAgSJwoKb25fdG9vX29sZBgOIAEoDjITLndhcmlmdS52MS5PblRvb09sZBIbChNldmVudF90aW1lX3JlcXVpcmVkGA8gASgIIp4BChJQdXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkSKQoGcG9saWN5GAMgASgLMhkud2FyaWZ1LnYxLkNvbnN1bWVyUG9saWN5EgwKBG5vdGUYBCABKAkSIQoGY2hhbmdlGAUgASgLMhEud2FyaWZ1LnYxLkNoYW5nZRIOCgZsYWJlbHMYBiADKAkiaQoTUHV0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lchIrCgtjb25zZXF1ZW5jZRgCIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZSIyChJHZXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkiPAoTR2V0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lciJdChRMaXN0Q29uc3VtZXJzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDgoGcHJlZml4GAIgASgJEhEKCXBhZ2Vfc2l6ZRgDIAEoDRISCgpwYWdlX3Rva2VuGAQgASgJInEKFUxpc3RDb25zdW1lcnNSZXNwb25zZRImCgljb25zdW1lcnMYASADKAsyEy53YXJpZnUudjEuQ29uc3VtZXISFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEhcKD2pvdXJuYWxfbWlzc2luZxgDIAEoCCJYChVEZWxldGVDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJFChZEZWxldGVDb25zdW1lclJlc3BvbnNlEisKC2NvbnNlcXVlbmNlGAEgASgLMhYud2FyaWZ1LnYxLkNvbnNlcXVlbmNlIoEDCgNLZXkSCgoCaWQYASABKAkSDgoGc2NvcGVzGAIgAygJEhcKD2NvbnN1bWVyX3ByZWZpeBgDIAEoCRIuCgpleHBpcmVzX2F0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpyZXZva2VkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIwCgxsYXN0X3VzZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmNyZWF0ZWRfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgwKBG5vdGUYCCABKAkSDwoHdmVyc2lvbhgJIAEoAxIuCgpyb3RhdGVkX2F0GAogASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBI0ChBmaXJzdF9leHBpcmVzX2F0GAsgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCLBAQoQQ3JlYXRlS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDgoGc2NvcGVzGAIgAygJEhcKD2NvbnN1bWVyX3ByZWZpeBgDIAEoCRIuCgpleHBpcmVzX2F0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRub3RlGAUgASgJEhMKC2Vudmlyb25tZW50GAYgASgJEiEKBmNoYW5nZRgHIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiQAoRQ3JlYXRlS2V5UmVzcG9uc2USGwoDa2V5GAEgASgLMg4ud2FyaWZ1LnYxLktleRIOCgZzZWNyZXQYAiABKAkikgEKEFJvdGF0ZUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgoKAmlkGAIgASgJEioKB292ZXJsYXAYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEwoLZW52aXJvbm1lbnQYBCABKAkSIQoGY2hhbmdlGAUgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJdChFSb3RhdGVLZXlSZXNwb25zZRIbCgNrZXkYASABKAsyDi53YXJpZnUudjEuS2V5Eg4KBnNlY3JldBgCIAEoCRIbCgNvbGQYAyABKAsyDi53YXJpZnUudjEuS2V5IlEKEFJldm9rZUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgoKAmlkGAIgASgJEiEKBmNoYW5nZRgDIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiMAoRUmV2b2tlS2V5UmVzcG9uc2USGwoDa2V5GAEgASgLMg4ud2FyaWZ1LnYxLktleSJICg9MaXN0S2V5c1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCXBhZ2Vfc2l6ZRgCIAEoDRISCgpwYWdlX3Rva2VuGAMgASgJIkkKEExpc3RLZXlzUmVzcG9uc2USHAoEa2V5cxgBIAMoCzIOLndhcmlmdS52MS5LZXkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIiEKD0dldFVzYWdlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiMgoFVXNhZ2USDAoEd2hhdBgBIAEoCRIMCgR1c2VkGAIgASgDEg0KBWxpbWl0GAMgASgDInUKDUNvbnN1bWVyVXNhZ2USEAoIY29uc3VtZXIYASABKAkSFQoNcmV0YWluZWRfa2V5cxgCIAEoAxITCgtsaXZlX2xlYXNlcxgDIAEoAxIQCghpbl9kb3VidBgEIAEoAxIUCgxzdG9yZWRfYnl0ZXMYBSABKAMiqAEKEEdldFVzYWdlUmVzcG9uc2USHwoFdXNhZ2UYASADKAsyEC53YXJpZnUudjEuVXNhZ2USKwoJY29uc3VtZXJzGAIgAygLMhgud2FyaWZ1LnYxLkNvbnN1bWVyVXNhZ2USLgoKY291bnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASFgoOdGVuYW50X3ZlcnNpb24YBCABKAMiuQEKCkF1ZGl0RW50cnkSJgoCYXQYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg0KBWFjdG9yGAIgASgJEg4KBmFjdGlvbhgDIAEoCRIOCgZ0YXJnZXQYBCABKAkSDgoGcmVhc29uGAUgASgJEhIKCnJlcXVlc3RfaWQYBiABKAkSDgoGYmVmb3JlGAcgASgJEg0KBWFmdGVyGAggASgJEhEKCWNoYW5nZV9pZBgJIAEoCSK9AQoQTGlzdEF1ZGl0UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSKAoEZnJvbRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoFdW50aWwYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhEKCXBhZ2Vfc2l6ZRgEIAEoDRISCgpwYWdlX3Rva2VuGAUgASgJEg4KBmFjdGlvbhgGIAEoCRINCgVhY3RvchgHIAEoCSJlChFMaXN0QXVkaXRSZXNwb25zZRImCgdlbnRyaWVzGAEgAygLMhUud2FyaWZ1LnYxLkF1ZGl0RW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEg8KB3NjYW5uZWQYAyABKA0ikwIKB0ZpbmRpbmcSCgoCaWQYASABKAkSDAoEa2luZBgCIAEoCRImCgVzdGF0ZRgDIAEoDjIXLndhcmlmdS52MS5GaW5kaW5nU3RhdGUSEAoIY29uc3VtZXIYBCABKAkSEAoIZXZlbnRfaWQYBSABKAkSEAoIYXNzaWduZWUYBiABKAkSDwoHZGV0YWlscxgHIAEoCRIuCgpjcmVhdGVkX2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgp1cGRhdGVkX2F0GAkgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgd2ZXJzaW9uGAogASgDEg4KBnRlbmFudBgLIAEoCSKVAQoTTGlzdEZpbmRpbmdzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSJwoGc3RhdGVzGAIgAygOMhcud2FyaWZ1LnYxLkZpbmRpbmdTdGF0ZRIRCglwYWdlX3NpemUYAyABKA0SEgoKcGFnZV90b2tlbhgEIAEoCRIMCgRraW5kGAUgASgJEhAKCGNvbnN1bWVyGAYgASgJIlUKFExpc3RGaW5kaW5nc1Jlc3BvbnNlEiQKCGZpbmRpbmdzGAEgAygLMhIud2FyaWZ1LnYxLkZpbmRpbmcSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIo8BChRVcGRhdGVGaW5kaW5nUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSCgoCaWQYAiABKAkSJgoFc3RhdGUYAyABKA4yFy53YXJpZnUudjEuRmluZGluZ1N0YXRlEhAKCGFzc2lnbmVlGAQgASgJEiEKBmNoYW5nZRgFIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiPAoVVXBkYXRlRmluZGluZ1Jlc3BvbnNlEiMKB2ZpbmRpbmcYASABKAsyEi53YXJpZnUudjEuRmluZGluZyJbChRSb3RhdGVEYXRhS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSIsChVSb3RhdGVEYXRhS2V5UmVzcG9uc2USEwoLZGF0YV9rZXlfaWQYASABKA0iWgoTU2hyZWRSZXN1bHRzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJDChRTaHJlZFJlc3VsdHNSZXNwb25zZRIrCgtjb25zZXF1ZW5jZRgBIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZSpXCgpSZXNvbHV0aW9uEhoKFlJFU09MVVRJT05fVU5TUEVDSUZJRUQQABIXChNSRVNPTFVUSU9OX0NPTVBMRVRFEAESFAoQUkVTT0xVVElPTl9SRVRSWRACKnIKCkJ1bGtBY3Rpb24SGwoXQlVMS19BQ1RJT05fVU5TUEVDSUZJRUQQABIVChFCVUxLX0FDVElPTl9SRVRSWRABEhYKEkJVTEtfQUNUSU9OX0ZPUkdFVBACEhgKFEJVTEtfQUNUSU9OX0NPTVBMRVRFEAMqfQoMRmluZGluZ1N0YXRlEh0KGUZJTkRJTkdfU1RBVEVfVU5TUEVDSUZJRUQQABIWChJGSU5ESU5HX1NUQVRFX09QRU4QARIaChZGSU5ESU5HX1NUQVRFX0FTU0lHTkVEEAISGgoWRklORElOR19TVEFURV9SRVNPTFZFRBADMpQEChFDbGFpbUFkbWluU2VydmljZRJOCgpMaXN0Q2xhaW1zEhwud2FyaWZ1LnYxLkxpc3RDbGFpbXNSZXF1ZXN0Gh0ud2FyaWZ1LnYxLkxpc3RDbGFpbXNSZXNwb25zZSIDkAIBElQKDFJlc29sdmVDbGFpbRIeLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1SZXF1ZXN0Gh8ud2FyaWZ1LnYxLlJlc29sdmVDbGFpbVJlc3BvbnNlIgOQAgISUQoLRm9yZ2V0Q2xhaW0SHS53YXJpZnUudjEuRm9yZ2V0Q2xhaW1SZXF1ZXN0Gh4ud2FyaWZ1LnYxLkZvcmdldENsYWltUmVzcG9uc2UiA5ACAhJUCg1SZXNvbHZlQ2xhaW1zEh8ud2FyaWZ1LnYxLlJlc29sdmVDbGFpbXNSZXF1ZXN0GiAud2FyaWZ1LnYxLlJlc29sdmVDbGFpbXNSZXNwb25zZSIAElEKC0Fzc2lnbkNsYWltEh0ud2FyaWZ1LnYxLkFzc2lnbkNsYWltUmVxdWVzdBoeLndhcmlmdS52MS5Bc3NpZ25DbGFpbVJlc3BvbnNlIgOQAgISXQoPTGlzdEFzc2lnbm1lbnRzEiEud2FyaWZ1LnYxLkxpc3RBc3NpZ25tZW50c1JlcXVlc3QaIi53YXJpZnUudjEuTGlzdEFzc2lnbm1lbnRzUmVzcG9uc2UiA5ACATKMCQoSVGVuYW50QWRtaW5TZXJ2aWNlElEKC1B1dENvbnN1bWVyEh0ud2FyaWZ1LnYxLlB1dENvbnN1bWVyUmVxdWVzdBoeLndhcmlmdS52MS5QdXRDb25zdW1lclJlc3BvbnNlIgOQAgISUQoLR2V0Q29uc3VtZXISHS53YXJpZnUudjEuR2V0Q29uc3VtZXJSZXF1ZXN0Gh4ud2FyaWZ1LnYxLkdldENvbnN1bWVyUmVzcG9uc2UiA5ACARJXCg1MaXN0Q29uc3VtZXJzEh8ud2FyaWZ1LnYxLkxpc3RDb25zdW1lcnNSZXF1ZXN0GiAud2FyaWZ1LnYxLkxpc3RDb25zdW1lcnNSZXNwb25zZSIDkAIBEloKDkRlbGV0ZUNvbnN1bWVyEiAud2FyaWZ1LnYxLkRlbGV0ZUNvbnN1bWVyUmVxdWVzdBohLndhcmlmdS52MS5EZWxldGVDb25zdW1lclJlc3BvbnNlIgOQAgISSAoJQ3JlYXRlS2V5Ehsud2FyaWZ1LnYxLkNyZWF0ZUtleVJlcXVlc3QaHC53YXJpZnUudjEuQ3JlYXRlS2V5UmVzcG9uc2UiABJICglSb3RhdGVLZXkSGy53YXJpZnUudjEuUm90YXRlS2V5UmVxdWVzdBocLndhcmlmdS52MS5Sb3RhdGVLZXlSZXNwb25zZSIAEksKCVJldm9rZUtleRIbLndhcmlmdS52MS5SZXZva2VLZXlSZXF1ZXN0Ghwud2FyaWZ1LnYxLlJldm9rZUtleVJlc3BvbnNlIgOQAgISSAoITGlzdEtleXMSGi53YXJpZnUudjEuTGlzdEtleXNSZXF1ZXN0Ghsud2FyaWZ1LnYxLkxpc3RLZXlzUmVzcG9uc2UiA5ACARJICghHZXRVc2FnZRIaLndhcmlmdS52MS5HZXRVc2FnZVJlcXVlc3QaGy53YXJpZnUudjEuR2V0VXNhZ2VSZXNwb25zZSIDkAIBEksKCUxpc3RBdWRpdBIbLndhcmlmdS52MS5MaXN0QXVkaXRSZXF1ZXN0Ghwud2FyaWZ1LnYxLkxpc3RBdWRpdFJlc3BvbnNlIgOQAgESVAoMTGlzdEZpbmRpbmdzEh4ud2FyaWZ1LnYxLkxpc3RGaW5kaW5nc1JlcXVlc3QaHy53YXJpZnUudjEuTGlzdEZpbmRpbmdzUmVzcG9uc2UiA5ACARJXCg1VcGRhdGVGaW5kaW5nEh8ud2FyaWZ1LnYxLlVwZGF0ZUZpbmRpbmdSZXF1ZXN0GiAud2FyaWZ1LnYxLlVwZGF0ZUZpbmRpbmdSZXNwb25zZSIDkAICElQKDVJvdGF0ZURhdGFLZXkSHy53YXJpZnUudjEuUm90YXRlRGF0YUtleVJlcXVlc3QaIC53YXJpZnUudjEuUm90YXRlRGF0YUtleVJlc3BvbnNlIgASVAoMU2hyZWRSZXN1bHRzEh4ud2FyaWZ1LnYxLlNocmVkUmVzdWx0c1JlcXVlc3QaHy53YXJpZnUudjEuU2hyZWRSZXN1bHRzUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_claim]);
+  fileDesc("ChV3YXJpZnUvdjEvYWRtaW4ucHJvdG8SCXdhcmlmdS52MSJWCgZDaGFuZ2USDgoGcmVhc29uGAEgASgJEhEKCWNoYW5nZV9pZBgCIAEoCRIPCgdkcnlfcnVuGAMgASgIEhgKEGV4cGVjdGVkX3ZlcnNpb24YBCABKAMiigEKC0NvbnNlcXVlbmNlEhUKDXJldGFpbmVkX2tleXMYASABKAMSEwoLbGl2ZV9sZWFzZXMYAiABKAMSEAoIaW5fZG91YnQYAyABKAMSLgoKY291bnRlZF9hdBgEIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASDQoFbm90ZXMYBSADKAkikgIKEUxpc3RDbGFpbXNSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhcKD2V2ZW50X2lkX3ByZWZpeBgCIAEoCRIgCgZzdGF0ZXMYAyADKA4yEC53YXJpZnUudjEuU3RhdGUSEQoJcGFnZV9zaXplGAQgASgNEhIKCnBhZ2VfdG9rZW4YBSABKAkSDgoGdGVuYW50GAYgASgJEioKB2FnZV9taW4YByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SJAoIb3V0Y29tZXMYCCADKA4yEi53YXJpZnUudjEuT3V0Y29tZRIUCgxhdHRlbXB0c19taW4YCSABKA0SEQoJcmVmZXJlbmNlGAogASgJImYKEkxpc3RDbGFpbXNSZXNwb25zZRImCgZjbGFpbXMYASADKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEg8KB3NjYW5uZWQYAyABKA0ihQIKE1Jlc29sdmVDbGFpbVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEikKCnJlc29sdXRpb24YBCABKA4yFS53YXJpZnUudjEuUmVzb2x1dGlvbhIpCgpjb21wbGV0aW9uGAUgASgLMhUud2FyaWZ1LnYxLkNvbXBsZXRpb24SFgoOZXhwZWN0ZWRfZmVuY2UYBiABKAMSKAoOZXhwZWN0ZWRfc3RhdGUYByABKA4yEC53YXJpZnUudjEuU3RhdGUSDgoGcmVhc29uGAggASgJEhIKCnVuZmluaXNoZWQYCSABKAgiPgoUUmVzb2x2ZUNsYWltUmVzcG9uc2USJgoGcmVjb3JkGAEgASgLMhYud2FyaWZ1LnYxLkNsYWltUmVjb3JkIpoBChJGb3JnZXRDbGFpbVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhYKDmV4cGVjdGVkX2ZlbmNlGAQgASgDEigKDmV4cGVjdGVkX3N0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlEg4KBnJlYXNvbhgGIAEoCSI9ChNGb3JnZXRDbGFpbVJlc3BvbnNlEiYKBnJlY29yZBgBIAEoCzIWLndhcmlmdS52MS5DbGFpbVJlY29yZCKCAQoSQXNzaWduQ2xhaW1SZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIWCg5leHBlY3RlZF9mZW5jZRgEIAEoAxIQCghhc3NpZ25lZRgFIAEoCRIOCgZyZWFzb24YBiABKAkiFQoTQXNzaWduQ2xhaW1SZXNwb25zZSIoChZMaXN0QXNzaWdubWVudHNSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCSJFChdMaXN0QXNzaWdubWVudHNSZXNwb25zZRIqCgthc3NpZ25tZW50cxgBIAMoCzIVLndhcmlmdS52MS5Bc3NpZ25tZW50IoQBCgpBc3NpZ25tZW50EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEg0KBWZlbmNlGAMgASgDEhAKCGFzc2lnbmVlGAQgASgJEjEKDWFzc2lnbmVkX3RpbWUYBSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wIosDChRSZXNvbHZlQ2xhaW1zUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSFwoPZXZlbnRfaWRfcHJlZml4GAMgASgJEiAKBnN0YXRlcxgEIAMoDjIQLndhcmlmdS52MS5TdGF0ZRIqCgdhZ2VfbWluGAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiUKBmFjdGlvbhgGIAEoDjIVLndhcmlmdS52MS5CdWxrQWN0aW9uEikKCmNvbXBsZXRpb24YByABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIOCgZyZWFzb24YCCABKAkSDwoHZHJ5X3J1bhgJIAEoCBISCgpwYWdlX3Rva2VuGAogASgJEiQKCG91dGNvbWVzGAsgAygOMhIud2FyaWZ1LnYxLk91dGNvbWUSFAoMYXR0ZW1wdHNfbWluGAwgASgNEicKBmNsYWltcxgNIAMoCzIXLndhcmlmdS52MS5DbGFpbVZlcnNpb24iUAoMQ2xhaW1WZXJzaW9uEhAKCGV2ZW50X2lkGAEgASgJEg0KBWZlbmNlGAIgASgDEh8KBXN0YXRlGAMgASgOMhAud2FyaWZ1LnYxLlN0YXRlIp4BChVSZXNvbHZlQ2xhaW1zUmVzcG9uc2USDwoHbWF0Y2hlZBgBIAEoDRIPCgdjaGFuZ2VkGAIgASgNEhAKCG1vdmVkX29uGAMgASgNEhcKD25leHRfcGFnZV90b2tlbhgEIAEoCRIPCgdzY2FubmVkGAUgASgNEicKBmNsYWltcxgGIAMoCzIXLndhcmlmdS52MS5DbGFpbVZlcnNpb24i+wEKCENvbnN1bWVyEgwKBG5hbWUYASABKAkSKQoGcG9saWN5GAIgASgLMhkud2FyaWZ1LnYxLkNvbnN1bWVyUG9saWN5EgwKBG5vdGUYAyABKAkSDwoHdmVyc2lvbhgEIAEoAxIuCgpjcmVhdGVkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgp1cGRhdGVkX2F0GAYgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIWCg5wb2xpY3lfdmVyc2lvbhgHIAEoCRIOCgZsYWJlbHMYCCADKAkSDwoHYWxpYXNlcxgJIAMoCSLCBAoOQ29uc3VtZXJQb2xpY3kSLQoNb25fbGVhc2VfbG9zcxgBIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIwCg5vbl91bmF2YWlsYWJsZRgCIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEh0KFWFjY2VwdF9ob2xkX2ZhaWxfb3BlbhgDIAEoCBI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNbGVhc2VfZGVmYXVsdBgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglsZWFzZV9tYXgYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoIaG9sZF9tYXgYCCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMYXR0ZW1wdHNfbWF4GAkgASgNEhgKEHJlc3VsdF9ieXRlc19tYXgYCiABKA0SFwoPZGlnZXN0X3JlcXVpcmVkGAsgASgIEh8KF2FjY2VwdF9ub19jb21tb25fc2NoZW1lGAwgASgIEg8KB3NsaWRpbmcYDSABKAgSJwoKb25fdG9vX29sZBgOIAEoDjITLndhcmlmdS52MS5PblRvb09sZBIbChNldmVudF90aW1lX3JlcXVpcmVkGA8gASgIIp4BChJQdXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkSKQoGcG9saWN5GAMgASgLMhkud2FyaWZ1LnYxLkNvbnN1bWVyUG9saWN5EgwKBG5vdGUYBCABKAkSIQoGY2hhbmdlGAUgASgLMhEud2FyaWZ1LnYxLkNoYW5nZRIOCgZsYWJlbHMYBiADKAkiewoTUHV0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lchIrCgtjb25zZXF1ZW5jZRgCIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZRIQCgh3YXJuaW5ncxgDIAMoCSIyChJHZXRDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkiPAoTR2V0Q29uc3VtZXJSZXNwb25zZRIlCghjb25zdW1lchgBIAEoCzITLndhcmlmdS52MS5Db25zdW1lciJdChRMaXN0Q29uc3VtZXJzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDgoGcHJlZml4GAIgASgJEhEKCXBhZ2Vfc2l6ZRgDIAEoDRISCgpwYWdlX3Rva2VuGAQgASgJInEKFUxpc3RDb25zdW1lcnNSZXNwb25zZRImCgljb25zdW1lcnMYASADKAsyEy53YXJpZnUudjEuQ29uc3VtZXISFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEhcKD2pvdXJuYWxfbWlzc2luZxgDIAEoCCJYChVEZWxldGVDb25zdW1lclJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgwKBG5hbWUYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJFChZEZWxldGVDb25zdW1lclJlc3BvbnNlEisKC2NvbnNlcXVlbmNlGAEgASgLMhYud2FyaWZ1LnYxLkNvbnNlcXVlbmNlIoEDCgNLZXkSCgoCaWQYASABKAkSDgoGc2NvcGVzGAIgAygJEhcKD2NvbnN1bWVyX3ByZWZpeBgDIAEoCRIuCgpleHBpcmVzX2F0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpyZXZva2VkX2F0GAUgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIwCgxsYXN0X3VzZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmNyZWF0ZWRfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEgwKBG5vdGUYCCABKAkSDwoHdmVyc2lvbhgJIAEoAxIuCgpyb3RhdGVkX2F0GAogASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBI0ChBmaXJzdF9leHBpcmVzX2F0GAsgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcCLWAQoQQ3JlYXRlS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSDgoGc2NvcGVzGAIgAygJEhcKD2NvbnN1bWVyX3ByZWZpeBgDIAEoCRIuCgpleHBpcmVzX2F0GAQgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIMCgRub3RlGAUgASgJEhMKC2Vudmlyb25tZW50GAYgASgJEiEKBmNoYW5nZRgHIAEoCzIRLndhcmlmdS52MS5DaGFuZ2USEwoLYWxsX3RlbmFudHMYCCABKAgiQAoRQ3JlYXRlS2V5UmVzcG9uc2USGwoDa2V5GAEgASgLMg4ud2FyaWZ1LnYxLktleRIOCgZzZWNyZXQYAiABKAkikgEKEFJvdGF0ZUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgoKAmlkGAIgASgJEioKB292ZXJsYXAYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEwoLZW52aXJvbm1lbnQYBCABKAkSIQoGY2hhbmdlGAUgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJdChFSb3RhdGVLZXlSZXNwb25zZRIbCgNrZXkYASABKAsyDi53YXJpZnUudjEuS2V5Eg4KBnNlY3JldBgCIAEoCRIbCgNvbGQYAyABKAsyDi53YXJpZnUudjEuS2V5IlEKEFJldm9rZUtleVJlcXVlc3QSDgoGdGVuYW50GAEgASgJEgoKAmlkGAIgASgJEiEKBmNoYW5nZRgDIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiMAoRUmV2b2tlS2V5UmVzcG9uc2USGwoDa2V5GAEgASgLMg4ud2FyaWZ1LnYxLktleSJICg9MaXN0S2V5c1JlcXVlc3QSDgoGdGVuYW50GAEgASgJEhEKCXBhZ2Vfc2l6ZRgCIAEoDRISCgpwYWdlX3Rva2VuGAMgASgJIkkKEExpc3RLZXlzUmVzcG9uc2USHAoEa2V5cxgBIAMoCzIOLndhcmlmdS52MS5LZXkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIiEKD0dldFVzYWdlUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkiMgoFVXNhZ2USDAoEd2hhdBgBIAEoCRIMCgR1c2VkGAIgASgDEg0KBWxpbWl0GAMgASgDInUKDUNvbnN1bWVyVXNhZ2USEAoIY29uc3VtZXIYASABKAkSFQoNcmV0YWluZWRfa2V5cxgCIAEoAxITCgtsaXZlX2xlYXNlcxgDIAEoAxIQCghpbl9kb3VidBgEIAEoAxIUCgxzdG9yZWRfYnl0ZXMYBSABKAMiqAEKEEdldFVzYWdlUmVzcG9uc2USHwoFdXNhZ2UYASADKAsyEC53YXJpZnUudjEuVXNhZ2USKwoJY29uc3VtZXJzGAIgAygLMhgud2FyaWZ1LnYxLkNvbnN1bWVyVXNhZ2USLgoKY291bnRlZF9hdBgDIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASFgoOdGVuYW50X3ZlcnNpb24YBCABKAMiuQEKCkF1ZGl0RW50cnkSJgoCYXQYASABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEg0KBWFjdG9yGAIgASgJEg4KBmFjdGlvbhgDIAEoCRIOCgZ0YXJnZXQYBCABKAkSDgoGcmVhc29uGAUgASgJEhIKCnJlcXVlc3RfaWQYBiABKAkSDgoGYmVmb3JlGAcgASgJEg0KBWFmdGVyGAggASgJEhEKCWNoYW5nZV9pZBgJIAEoCSK9AQoQTGlzdEF1ZGl0UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSKAoEZnJvbRgCIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoFdW50aWwYAyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEhEKCXBhZ2Vfc2l6ZRgEIAEoDRISCgpwYWdlX3Rva2VuGAUgASgJEg4KBmFjdGlvbhgGIAEoCRINCgVhY3RvchgHIAEoCSJlChFMaXN0QXVkaXRSZXNwb25zZRImCgdlbnRyaWVzGAEgAygLMhUud2FyaWZ1LnYxLkF1ZGl0RW50cnkSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJEg8KB3NjYW5uZWQYAyABKA0ikwIKB0ZpbmRpbmcSCgoCaWQYASABKAkSDAoEa2luZBgCIAEoCRImCgVzdGF0ZRgDIAEoDjIXLndhcmlmdS52MS5GaW5kaW5nU3RhdGUSEAoIY29uc3VtZXIYBCABKAkSEAoIZXZlbnRfaWQYBSABKAkSEAoIYXNzaWduZWUYBiABKAkSDwoHZGV0YWlscxgHIAEoCRIuCgpjcmVhdGVkX2F0GAggASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgp1cGRhdGVkX2F0GAkgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIPCgd2ZXJzaW9uGAogASgDEg4KBnRlbmFudBgLIAEoCSKVAQoTTGlzdEZpbmRpbmdzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSJwoGc3RhdGVzGAIgAygOMhcud2FyaWZ1LnYxLkZpbmRpbmdTdGF0ZRIRCglwYWdlX3NpemUYAyABKA0SEgoKcGFnZV90b2tlbhgEIAEoCRIMCgRraW5kGAUgASgJEhAKCGNvbnN1bWVyGAYgASgJIlUKFExpc3RGaW5kaW5nc1Jlc3BvbnNlEiQKCGZpbmRpbmdzGAEgAygLMhIud2FyaWZ1LnYxLkZpbmRpbmcSFwoPbmV4dF9wYWdlX3Rva2VuGAIgASgJIo8BChRVcGRhdGVGaW5kaW5nUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSCgoCaWQYAiABKAkSJgoFc3RhdGUYAyABKA4yFy53YXJpZnUudjEuRmluZGluZ1N0YXRlEhAKCGFzc2lnbmVlGAQgASgJEiEKBmNoYW5nZRgFIAEoCzIRLndhcmlmdS52MS5DaGFuZ2UiPAoVVXBkYXRlRmluZGluZ1Jlc3BvbnNlEiMKB2ZpbmRpbmcYASABKAsyEi53YXJpZnUudjEuRmluZGluZyJbChRSb3RhdGVEYXRhS2V5UmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSIsChVSb3RhdGVEYXRhS2V5UmVzcG9uc2USEwoLZGF0YV9rZXlfaWQYASABKA0iWgoTU2hyZWRSZXN1bHRzUmVxdWVzdBIOCgZ0ZW5hbnQYASABKAkSEAoIY29uc3VtZXIYAiABKAkSIQoGY2hhbmdlGAMgASgLMhEud2FyaWZ1LnYxLkNoYW5nZSJDChRTaHJlZFJlc3VsdHNSZXNwb25zZRIrCgtjb25zZXF1ZW5jZRgBIAEoCzIWLndhcmlmdS52MS5Db25zZXF1ZW5jZSpXCgpSZXNvbHV0aW9uEhoKFlJFU09MVVRJT05fVU5TUEVDSUZJRUQQABIXChNSRVNPTFVUSU9OX0NPTVBMRVRFEAESFAoQUkVTT0xVVElPTl9SRVRSWRACKnIKCkJ1bGtBY3Rpb24SGwoXQlVMS19BQ1RJT05fVU5TUEVDSUZJRUQQABIVChFCVUxLX0FDVElPTl9SRVRSWRABEhYKEkJVTEtfQUNUSU9OX0ZPUkdFVBACEhgKFEJVTEtfQUNUSU9OX0NPTVBMRVRFEAMqfQoMRmluZGluZ1N0YXRlEh0KGUZJTkRJTkdfU1RBVEVfVU5TUEVDSUZJRUQQABIWChJGSU5ESU5HX1NUQVRFX09QRU4QARIaChZGSU5ESU5HX1NUQVRFX0FTU0lHTkVEEAISGgoWRklORElOR19TVEFURV9SRVNPTFZFRBADMpQEChFDbGFpbUFkbWluU2VydmljZRJOCgpMaXN0Q2xhaW1zEhwud2FyaWZ1LnYxLkxpc3RDbGFpbXNSZXF1ZXN0Gh0ud2FyaWZ1LnYxLkxpc3RDbGFpbXNSZXNwb25zZSIDkAIBElQKDFJlc29sdmVDbGFpbRIeLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1SZXF1ZXN0Gh8ud2FyaWZ1LnYxLlJlc29sdmVDbGFpbVJlc3BvbnNlIgOQAgISUQoLRm9yZ2V0Q2xhaW0SHS53YXJpZnUudjEuRm9yZ2V0Q2xhaW1SZXF1ZXN0Gh4ud2FyaWZ1LnYxLkZvcmdldENsYWltUmVzcG9uc2UiA5ACAhJUCg1SZXNvbHZlQ2xhaW1zEh8ud2FyaWZ1LnYxLlJlc29sdmVDbGFpbXNSZXF1ZXN0GiAud2FyaWZ1LnYxLlJlc29sdmVDbGFpbXNSZXNwb25zZSIAElEKC0Fzc2lnbkNsYWltEh0ud2FyaWZ1LnYxLkFzc2lnbkNsYWltUmVxdWVzdBoeLndhcmlmdS52MS5Bc3NpZ25DbGFpbVJlc3BvbnNlIgOQAgISXQoPTGlzdEFzc2lnbm1lbnRzEiEud2FyaWZ1LnYxLkxpc3RBc3NpZ25tZW50c1JlcXVlc3QaIi53YXJpZnUudjEuTGlzdEFzc2lnbm1lbnRzUmVzcG9uc2UiA5ACATKMCQoSVGVuYW50QWRtaW5TZXJ2aWNlElEKC1B1dENvbnN1bWVyEh0ud2FyaWZ1LnYxLlB1dENvbnN1bWVyUmVxdWVzdBoeLndhcmlmdS52MS5QdXRDb25zdW1lclJlc3BvbnNlIgOQAgISUQoLR2V0Q29uc3VtZXISHS53YXJpZnUudjEuR2V0Q29uc3VtZXJSZXF1ZXN0Gh4ud2FyaWZ1LnYxLkdldENvbnN1bWVyUmVzcG9uc2UiA5ACARJXCg1MaXN0Q29uc3VtZXJzEh8ud2FyaWZ1LnYxLkxpc3RDb25zdW1lcnNSZXF1ZXN0GiAud2FyaWZ1LnYxLkxpc3RDb25zdW1lcnNSZXNwb25zZSIDkAIBEloKDkRlbGV0ZUNvbnN1bWVyEiAud2FyaWZ1LnYxLkRlbGV0ZUNvbnN1bWVyUmVxdWVzdBohLndhcmlmdS52MS5EZWxldGVDb25zdW1lclJlc3BvbnNlIgOQAgISSAoJQ3JlYXRlS2V5Ehsud2FyaWZ1LnYxLkNyZWF0ZUtleVJlcXVlc3QaHC53YXJpZnUudjEuQ3JlYXRlS2V5UmVzcG9uc2UiABJICglSb3RhdGVLZXkSGy53YXJpZnUudjEuUm90YXRlS2V5UmVxdWVzdBocLndhcmlmdS52MS5Sb3RhdGVLZXlSZXNwb25zZSIAEksKCVJldm9rZUtleRIbLndhcmlmdS52MS5SZXZva2VLZXlSZXF1ZXN0Ghwud2FyaWZ1LnYxLlJldm9rZUtleVJlc3BvbnNlIgOQAgISSAoITGlzdEtleXMSGi53YXJpZnUudjEuTGlzdEtleXNSZXF1ZXN0Ghsud2FyaWZ1LnYxLkxpc3RLZXlzUmVzcG9uc2UiA5ACARJICghHZXRVc2FnZRIaLndhcmlmdS52MS5HZXRVc2FnZVJlcXVlc3QaGy53YXJpZnUudjEuR2V0VXNhZ2VSZXNwb25zZSIDkAIBEksKCUxpc3RBdWRpdBIbLndhcmlmdS52MS5MaXN0QXVkaXRSZXF1ZXN0Ghwud2FyaWZ1LnYxLkxpc3RBdWRpdFJlc3BvbnNlIgOQAgESVAoMTGlzdEZpbmRpbmdzEh4ud2FyaWZ1LnYxLkxpc3RGaW5kaW5nc1JlcXVlc3QaHy53YXJpZnUudjEuTGlzdEZpbmRpbmdzUmVzcG9uc2UiA5ACARJXCg1VcGRhdGVGaW5kaW5nEh8ud2FyaWZ1LnYxLlVwZGF0ZUZpbmRpbmdSZXF1ZXN0GiAud2FyaWZ1LnYxLlVwZGF0ZUZpbmRpbmdSZXNwb25zZSIDkAICElQKDVJvdGF0ZURhdGFLZXkSHy53YXJpZnUudjEuUm90YXRlRGF0YUtleVJlcXVlc3QaIC53YXJpZnUudjEuUm90YXRlRGF0YUtleVJlc3BvbnNlIgASVAoMU2hyZWRSZXN1bHRzEh4ud2FyaWZ1LnYxLlNocmVkUmVzdWx0c1JlcXVlc3QaHy53YXJpZnUudjEuU2hyZWRSZXN1bHRzUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_claim]);
 
 /**
  * Change holds the options that administrative writes have in common.
@@ -539,7 +539,7 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
   eventIdPrefix: string;
 
   /**
-   * Required. Only claims in these states are changed.
+   * Required without claims. Only claims in these states are changed.
    *
    * @generated from field: repeated warifu.v1.State states = 4;
    */
@@ -592,6 +592,14 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
    * @generated from field: uint32 attempts_min = 12;
    */
   attemptsMin: number;
+
+  /**
+   * The claims of one page of a dry run, at most 100. Only these are changed, and only if
+   * their fencing token and state are still the same. The filters and page_token must be empty.
+   *
+   * @generated from field: repeated warifu.v1.ClaimVersion claims = 13;
+   */
+  claims: ClaimVersion[];
 };
 
 /**
@@ -600,6 +608,35 @@ export type ResolveClaimsRequest = Message<"warifu.v1.ResolveClaimsRequest"> & {
  */
 export const ResolveClaimsRequestSchema: GenMessage<ResolveClaimsRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_admin, 13);
+
+/**
+ * ClaimVersion identifies a claim as it was when it was read.
+ *
+ * @generated from message warifu.v1.ClaimVersion
+ */
+export type ClaimVersion = Message<"warifu.v1.ClaimVersion"> & {
+  /**
+   * @generated from field: string event_id = 1;
+   */
+  eventId: string;
+
+  /**
+   * @generated from field: int64 fence = 2;
+   */
+  fence: bigint;
+
+  /**
+   * @generated from field: warifu.v1.State state = 3;
+   */
+  state: State;
+};
+
+/**
+ * Describes the message warifu.v1.ClaimVersion.
+ * Use `create(ClaimVersionSchema)` to create a new message.
+ */
+export const ClaimVersionSchema: GenMessage<ClaimVersion> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_admin, 14);
 
 /**
  * @generated from message warifu.v1.ResolveClaimsResponse
@@ -618,7 +655,7 @@ export type ResolveClaimsResponse = Message<"warifu.v1.ResolveClaimsResponse"> &
   changed: number;
 
   /**
-   * The number of claims that were skipped because they changed during the call. List
+   * The number of claims that were skipped because they changed after they were read. List
    * them again to see their current state.
    *
    * @generated from field: uint32 moved_on = 3;
@@ -638,6 +675,14 @@ export type ResolveClaimsResponse = Message<"warifu.v1.ResolveClaimsResponse"> &
    * @generated from field: uint32 scanned = 5;
    */
   scanned: number;
+
+  /**
+   * In a dry run, the matching claims on this page. Send them in ResolveClaimsRequest.claims
+   * after a person has confirmed them.
+   *
+   * @generated from field: repeated warifu.v1.ClaimVersion claims = 6;
+   */
+  claims: ClaimVersion[];
 };
 
 /**
@@ -645,7 +690,7 @@ export type ResolveClaimsResponse = Message<"warifu.v1.ResolveClaimsResponse"> &
  * Use `create(ResolveClaimsResponseSchema)` to create a new message.
  */
 export const ResolveClaimsResponseSchema: GenMessage<ResolveClaimsResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 14);
+  messageDesc(file_warifu_v1_admin, 15);
 
 /**
  * Consumer is a declared consumer with its policy.
@@ -710,7 +755,7 @@ export type Consumer = Message<"warifu.v1.Consumer"> & {
  * Use `create(ConsumerSchema)` to create a new message.
  */
 export const ConsumerSchema: GenMessage<Consumer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 15);
+  messageDesc(file_warifu_v1_admin, 16);
 
 /**
  * ConsumerPolicy is a consumer's declared policy. A zero value selects the default.
@@ -838,7 +883,7 @@ export type ConsumerPolicy = Message<"warifu.v1.ConsumerPolicy"> & {
  * Use `create(ConsumerPolicySchema)` to create a new message.
  */
 export const ConsumerPolicySchema: GenMessage<ConsumerPolicy> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 16);
+  messageDesc(file_warifu_v1_admin, 17);
 
 /**
  * @generated from message warifu.v1.PutConsumerRequest
@@ -884,7 +929,7 @@ export type PutConsumerRequest = Message<"warifu.v1.PutConsumerRequest"> & {
  * Use `create(PutConsumerRequestSchema)` to create a new message.
  */
 export const PutConsumerRequestSchema: GenMessage<PutConsumerRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 17);
+  messageDesc(file_warifu_v1_admin, 18);
 
 /**
  * @generated from message warifu.v1.PutConsumerResponse
@@ -899,6 +944,14 @@ export type PutConsumerResponse = Message<"warifu.v1.PutConsumerResponse"> & {
    * @generated from field: warifu.v1.Consequence consequence = 2;
    */
   consequence?: Consequence | undefined;
+
+  /**
+   * How the change weakens a guarantee, reveals more or takes access away. If there are any, show
+   * them after a dry run and ask for confirmation.
+   *
+   * @generated from field: repeated string warnings = 3;
+   */
+  warnings: string[];
 };
 
 /**
@@ -906,7 +959,7 @@ export type PutConsumerResponse = Message<"warifu.v1.PutConsumerResponse"> & {
  * Use `create(PutConsumerResponseSchema)` to create a new message.
  */
 export const PutConsumerResponseSchema: GenMessage<PutConsumerResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 18);
+  messageDesc(file_warifu_v1_admin, 19);
 
 /**
  * @generated from message warifu.v1.GetConsumerRequest
@@ -928,7 +981,7 @@ export type GetConsumerRequest = Message<"warifu.v1.GetConsumerRequest"> & {
  * Use `create(GetConsumerRequestSchema)` to create a new message.
  */
 export const GetConsumerRequestSchema: GenMessage<GetConsumerRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 19);
+  messageDesc(file_warifu_v1_admin, 20);
 
 /**
  * @generated from message warifu.v1.GetConsumerResponse
@@ -945,7 +998,7 @@ export type GetConsumerResponse = Message<"warifu.v1.GetConsumerResponse"> & {
  * Use `create(GetConsumerResponseSchema)` to create a new message.
  */
 export const GetConsumerResponseSchema: GenMessage<GetConsumerResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 20);
+  messageDesc(file_warifu_v1_admin, 21);
 
 /**
  * @generated from message warifu.v1.ListConsumersRequest
@@ -977,7 +1030,7 @@ export type ListConsumersRequest = Message<"warifu.v1.ListConsumersRequest"> & {
  * Use `create(ListConsumersRequestSchema)` to create a new message.
  */
 export const ListConsumersRequestSchema: GenMessage<ListConsumersRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 21);
+  messageDesc(file_warifu_v1_admin, 22);
 
 /**
  * @generated from message warifu.v1.ListConsumersResponse
@@ -1006,7 +1059,7 @@ export type ListConsumersResponse = Message<"warifu.v1.ListConsumersResponse"> &
  * Use `create(ListConsumersResponseSchema)` to create a new message.
  */
 export const ListConsumersResponseSchema: GenMessage<ListConsumersResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 22);
+  messageDesc(file_warifu_v1_admin, 23);
 
 /**
  * @generated from message warifu.v1.DeleteConsumerRequest
@@ -1035,7 +1088,7 @@ export type DeleteConsumerRequest = Message<"warifu.v1.DeleteConsumerRequest"> &
  * Use `create(DeleteConsumerRequestSchema)` to create a new message.
  */
 export const DeleteConsumerRequestSchema: GenMessage<DeleteConsumerRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 23);
+  messageDesc(file_warifu_v1_admin, 24);
 
 /**
  * @generated from message warifu.v1.DeleteConsumerResponse
@@ -1052,7 +1105,7 @@ export type DeleteConsumerResponse = Message<"warifu.v1.DeleteConsumerResponse">
  * Use `create(DeleteConsumerResponseSchema)` to create a new message.
  */
 export const DeleteConsumerResponseSchema: GenMessage<DeleteConsumerResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 24);
+  messageDesc(file_warifu_v1_admin, 25);
 
 /**
  * Key is an API key without its secret.
@@ -1132,15 +1185,15 @@ export type Key = Message<"warifu.v1.Key"> & {
  * Use `create(KeySchema)` to create a new message.
  */
 export const KeySchema: GenMessage<Key> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 25);
+  messageDesc(file_warifu_v1_admin, 26);
 
 /**
  * @generated from message warifu.v1.CreateKeyRequest
  */
 export type CreateKeyRequest = Message<"warifu.v1.CreateKeyRequest"> & {
   /**
-   * The tenant that owns the new key. A platform admin key can leave this empty to create
-   * another key that belongs to no tenant.
+   * The tenant that owns the new key. With a platform admin key it is required, unless
+   * all_tenants is set or the scopes include admin:platform.
    *
    * @generated from field: string tenant = 1;
    */
@@ -1180,6 +1233,14 @@ export type CreateKeyRequest = Message<"warifu.v1.CreateKeyRequest"> & {
    * @generated from field: warifu.v1.Change change = 7;
    */
   change?: Change | undefined;
+
+  /**
+   * Creates a key that belongs to no tenant. Its scopes apply in every tenant. Only a
+   * platform admin key can set this, and tenant must be empty.
+   *
+   * @generated from field: bool all_tenants = 8;
+   */
+  allTenants: boolean;
 };
 
 /**
@@ -1187,7 +1248,7 @@ export type CreateKeyRequest = Message<"warifu.v1.CreateKeyRequest"> & {
  * Use `create(CreateKeyRequestSchema)` to create a new message.
  */
 export const CreateKeyRequestSchema: GenMessage<CreateKeyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 26);
+  messageDesc(file_warifu_v1_admin, 27);
 
 /**
  * @generated from message warifu.v1.CreateKeyResponse
@@ -1212,7 +1273,7 @@ export type CreateKeyResponse = Message<"warifu.v1.CreateKeyResponse"> & {
  * Use `create(CreateKeyResponseSchema)` to create a new message.
  */
 export const CreateKeyResponseSchema: GenMessage<CreateKeyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 27);
+  messageDesc(file_warifu_v1_admin, 28);
 
 /**
  * @generated from message warifu.v1.RotateKeyRequest
@@ -1251,7 +1312,7 @@ export type RotateKeyRequest = Message<"warifu.v1.RotateKeyRequest"> & {
  * Use `create(RotateKeyRequestSchema)` to create a new message.
  */
 export const RotateKeyRequestSchema: GenMessage<RotateKeyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 28);
+  messageDesc(file_warifu_v1_admin, 29);
 
 /**
  * @generated from message warifu.v1.RotateKeyResponse
@@ -1278,7 +1339,7 @@ export type RotateKeyResponse = Message<"warifu.v1.RotateKeyResponse"> & {
  * Use `create(RotateKeyResponseSchema)` to create a new message.
  */
 export const RotateKeyResponseSchema: GenMessage<RotateKeyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 29);
+  messageDesc(file_warifu_v1_admin, 30);
 
 /**
  * @generated from message warifu.v1.RevokeKeyRequest
@@ -1305,7 +1366,7 @@ export type RevokeKeyRequest = Message<"warifu.v1.RevokeKeyRequest"> & {
  * Use `create(RevokeKeyRequestSchema)` to create a new message.
  */
 export const RevokeKeyRequestSchema: GenMessage<RevokeKeyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 30);
+  messageDesc(file_warifu_v1_admin, 31);
 
 /**
  * @generated from message warifu.v1.RevokeKeyResponse
@@ -1322,7 +1383,7 @@ export type RevokeKeyResponse = Message<"warifu.v1.RevokeKeyResponse"> & {
  * Use `create(RevokeKeyResponseSchema)` to create a new message.
  */
 export const RevokeKeyResponseSchema: GenMessage<RevokeKeyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 31);
+  messageDesc(file_warifu_v1_admin, 32);
 
 /**
  * @generated from message warifu.v1.ListKeysRequest
@@ -1349,7 +1410,7 @@ export type ListKeysRequest = Message<"warifu.v1.ListKeysRequest"> & {
  * Use `create(ListKeysRequestSchema)` to create a new message.
  */
 export const ListKeysRequestSchema: GenMessage<ListKeysRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 32);
+  messageDesc(file_warifu_v1_admin, 33);
 
 /**
  * @generated from message warifu.v1.ListKeysResponse
@@ -1371,7 +1432,7 @@ export type ListKeysResponse = Message<"warifu.v1.ListKeysResponse"> & {
  * Use `create(ListKeysResponseSchema)` to create a new message.
  */
 export const ListKeysResponseSchema: GenMessage<ListKeysResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 33);
+  messageDesc(file_warifu_v1_admin, 34);
 
 /**
  * @generated from message warifu.v1.GetUsageRequest
@@ -1388,7 +1449,7 @@ export type GetUsageRequest = Message<"warifu.v1.GetUsageRequest"> & {
  * Use `create(GetUsageRequestSchema)` to create a new message.
  */
 export const GetUsageRequestSchema: GenMessage<GetUsageRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 34);
+  messageDesc(file_warifu_v1_admin, 35);
 
 /**
  * Usage is the current use of one resource and its quota.
@@ -1425,7 +1486,7 @@ export type Usage = Message<"warifu.v1.Usage"> & {
  * Use `create(UsageSchema)` to create a new message.
  */
 export const UsageSchema: GenMessage<Usage> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 35);
+  messageDesc(file_warifu_v1_admin, 36);
 
 /**
  * @generated from message warifu.v1.ConsumerUsage
@@ -1464,7 +1525,7 @@ export type ConsumerUsage = Message<"warifu.v1.ConsumerUsage"> & {
  * Use `create(ConsumerUsageSchema)` to create a new message.
  */
 export const ConsumerUsageSchema: GenMessage<ConsumerUsage> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 36);
+  messageDesc(file_warifu_v1_admin, 37);
 
 /**
  * @generated from message warifu.v1.GetUsageResponse
@@ -1500,7 +1561,7 @@ export type GetUsageResponse = Message<"warifu.v1.GetUsageResponse"> & {
  * Use `create(GetUsageResponseSchema)` to create a new message.
  */
 export const GetUsageResponseSchema: GenMessage<GetUsageResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 37);
+  messageDesc(file_warifu_v1_admin, 38);
 
 /**
  * AuditEntry records one change and who made it.
@@ -1564,7 +1625,7 @@ export type AuditEntry = Message<"warifu.v1.AuditEntry"> & {
  * Use `create(AuditEntrySchema)` to create a new message.
  */
 export const AuditEntrySchema: GenMessage<AuditEntry> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 38);
+  messageDesc(file_warifu_v1_admin, 39);
 
 /**
  * @generated from message warifu.v1.ListAuditRequest
@@ -1617,7 +1678,7 @@ export type ListAuditRequest = Message<"warifu.v1.ListAuditRequest"> & {
  * Use `create(ListAuditRequestSchema)` to create a new message.
  */
 export const ListAuditRequestSchema: GenMessage<ListAuditRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 39);
+  messageDesc(file_warifu_v1_admin, 40);
 
 /**
  * @generated from message warifu.v1.ListAuditResponse
@@ -1650,7 +1711,7 @@ export type ListAuditResponse = Message<"warifu.v1.ListAuditResponse"> & {
  * Use `create(ListAuditResponseSchema)` to create a new message.
  */
 export const ListAuditResponseSchema: GenMessage<ListAuditResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 40);
+  messageDesc(file_warifu_v1_admin, 41);
 
 /**
  * Finding is a problem that the server detected and that needs an operator's attention.
@@ -1723,7 +1784,7 @@ export type Finding = Message<"warifu.v1.Finding"> & {
  * Use `create(FindingSchema)` to create a new message.
  */
 export const FindingSchema: GenMessage<Finding> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 41);
+  messageDesc(file_warifu_v1_admin, 42);
 
 /**
  * @generated from message warifu.v1.ListFindingsRequest
@@ -1774,7 +1835,7 @@ export type ListFindingsRequest = Message<"warifu.v1.ListFindingsRequest"> & {
  * Use `create(ListFindingsRequestSchema)` to create a new message.
  */
 export const ListFindingsRequestSchema: GenMessage<ListFindingsRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 42);
+  messageDesc(file_warifu_v1_admin, 43);
 
 /**
  * @generated from message warifu.v1.ListFindingsResponse
@@ -1796,7 +1857,7 @@ export type ListFindingsResponse = Message<"warifu.v1.ListFindingsResponse"> & {
  * Use `create(ListFindingsResponseSchema)` to create a new message.
  */
 export const ListFindingsResponseSchema: GenMessage<ListFindingsResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 43);
+  messageDesc(file_warifu_v1_admin, 44);
 
 /**
  * @generated from message warifu.v1.UpdateFindingRequest
@@ -1833,7 +1894,7 @@ export type UpdateFindingRequest = Message<"warifu.v1.UpdateFindingRequest"> & {
  * Use `create(UpdateFindingRequestSchema)` to create a new message.
  */
 export const UpdateFindingRequestSchema: GenMessage<UpdateFindingRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 44);
+  messageDesc(file_warifu_v1_admin, 45);
 
 /**
  * @generated from message warifu.v1.UpdateFindingResponse
@@ -1850,7 +1911,7 @@ export type UpdateFindingResponse = Message<"warifu.v1.UpdateFindingResponse"> &
  * Use `create(UpdateFindingResponseSchema)` to create a new message.
  */
 export const UpdateFindingResponseSchema: GenMessage<UpdateFindingResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 45);
+  messageDesc(file_warifu_v1_admin, 46);
 
 /**
  * @generated from message warifu.v1.RotateDataKeyRequest
@@ -1880,7 +1941,7 @@ export type RotateDataKeyRequest = Message<"warifu.v1.RotateDataKeyRequest"> & {
  * Use `create(RotateDataKeyRequestSchema)` to create a new message.
  */
 export const RotateDataKeyRequestSchema: GenMessage<RotateDataKeyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 46);
+  messageDesc(file_warifu_v1_admin, 47);
 
 /**
  * @generated from message warifu.v1.RotateDataKeyResponse
@@ -1897,7 +1958,7 @@ export type RotateDataKeyResponse = Message<"warifu.v1.RotateDataKeyResponse"> &
  * Use `create(RotateDataKeyResponseSchema)` to create a new message.
  */
 export const RotateDataKeyResponseSchema: GenMessage<RotateDataKeyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 47);
+  messageDesc(file_warifu_v1_admin, 48);
 
 /**
  * @generated from message warifu.v1.ShredResultsRequest
@@ -1928,7 +1989,7 @@ export type ShredResultsRequest = Message<"warifu.v1.ShredResultsRequest"> & {
  * Use `create(ShredResultsRequestSchema)` to create a new message.
  */
 export const ShredResultsRequestSchema: GenMessage<ShredResultsRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 48);
+  messageDesc(file_warifu_v1_admin, 49);
 
 /**
  * @generated from message warifu.v1.ShredResultsResponse
@@ -1945,7 +2006,7 @@ export type ShredResultsResponse = Message<"warifu.v1.ShredResultsResponse"> & {
  * Use `create(ShredResultsResponseSchema)` to create a new message.
  */
 export const ShredResultsResponseSchema: GenMessage<ShredResultsResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_admin, 49);
+  messageDesc(file_warifu_v1_admin, 50);
 
 /**
  * Resolution is an operator's decision about a claim.
@@ -2087,7 +2148,7 @@ export const ClaimAdminService: GenService<{
   },
   /**
    * ResolveClaims completes, releases or forgets the claims of a consumer that match a
-   * filter. Each call handles one page. Scope: resolve.
+   * filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ResolveClaims
    */
@@ -2193,6 +2254,7 @@ export const TenantAdminService: GenService<{
   },
   /**
    * RevokeKey revokes an API key. Every server rejects the key within 5 s.
+   * The last valid key with the admin:platform scope cannot be revoked. Rotate it instead.
    *
    * @generated from rpc warifu.v1.TenantAdminService.RevokeKey
    */
