@@ -14,6 +14,8 @@ import (
 type Prepared struct {
 	ID     ID
 	writes []write
+	// unchanged holds the rows that are only compared, each with its expected version.
+	unchanged []Stored
 	// Audit holds the change's audit log entries, each with the change's ID and its own index set.
 	Audit []AuditEntry
 	Docs  [][]byte // the encoded Audit entries
@@ -31,6 +33,12 @@ func (c *Change) Prepare() (*Prepared, error) {
 	p := &Prepared{ID: c.ID}
 	if c.ID == (ID{}) {
 		return nil, invalid("change.id", "is missing")
+	}
+	for i := range c.UnchangedKeys {
+		k := &c.UnchangedKeys[i]
+		row := k.stored()
+		row.Version = k.Version
+		p.unchanged = append(p.unchanged, row)
 	}
 	size, err := p.addRows(c)
 	if err != nil {
@@ -147,9 +155,13 @@ func (p *Prepared) check() error {
 	return nil
 }
 
-// Reads returns the rows that a driver must read for Plan: the written rows and their tenants.
+// Reads returns the rows that a driver must read for Plan: the written rows, their tenants and the
+// rows that must be unchanged.
 func (p *Prepared) Reads() []Ref {
 	var refs []Ref
+	for i := range p.unchanged {
+		refs = append(refs, p.unchanged[i].Ref)
+	}
 	for i := range p.writes {
 		refs = append(refs, p.writes[i].Ref)
 		if t := p.writes[i].Tenant; t != 0 {
@@ -198,6 +210,12 @@ func (p *Prepared) Plan(w *World) (next []Next, done *Applied, err error) {
 	}
 	if applied, ok := p.alreadyApplied(w); ok {
 		return nil, applied, nil
+	}
+	for i := range p.unchanged {
+		want := &p.unchanged[i]
+		if got, ok := w.Rows[want.Ref]; !ok || got.Deleted || got.Version != want.Version {
+			return nil, nil, &ConflictError{want.Ref}
+		}
 	}
 	for i := range p.writes {
 		n, err := p.planWrite(&p.writes[i], w)

@@ -169,6 +169,9 @@ type Change struct {
 	Jobs      []Write[Job]
 	// Audit entries are committed atomically with the rows.
 	Audit []AuditEntry
+	// UnchangedKeys are keys that the change relies on but does not write. It is a conflict if the
+	// stored version of one differs.
+	UnchangedKeys []Key
 }
 
 // Write puts or deletes a row whose stored version is Row.Version. A deletion uses only the row's

@@ -181,6 +181,29 @@ func registryRoundTrip(e *registryEnv) {
 
 // These cases check that a write must name the row's current version, or 0 to create it.
 var registryGuardCases = []registryCase{
+	{"guard/unchanged-keys", func(e *registryEnv) {
+		e.tenant()
+		c := e.change()
+		c.Keys = []registry.Write[registry.Key]{registry.Put(aKey("a"))}
+		e.apply(c)
+		read := e.load(0).Keys[0]
+		relying := func() registry.Change {
+			c := e.change()
+			c.UnchangedKeys = []registry.Key{read}
+			return c
+		}
+		first := relying()
+		applied := e.apply(first)
+		wantEqual(e, e.load(0).Keys[0], read)
+
+		c = e.change()
+		c.Keys = []registry.Write[registry.Key]{registry.Put(read)}
+		e.apply(c)
+		e.wantRejected(relying(), &registry.Ref{Kind: registry.KindKey, Name: "a"})
+		if again, err := e.Apply(e.Context(), first); err != nil || again != applied {
+			e.Fatalf("a resend = %+v, %v; want %+v", again, err, applied)
+		}
+	}},
 	{"guard/versions", func(e *registryEnv) {
 		e.tenant()
 		v, ref := e.consumer("a"), registry.ConsumerRef(7, "a")
