@@ -60,7 +60,7 @@ var importRules = []importRule{
 	{packages: []string{"internal/lockwait", "internal/restoremark"}, allowed: []string{"storage", "storage/claim"}, stdlibOnly: true},
 	{
 		packages:  []string{"server", "server/*", "server/internal/*"},
-		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/streamsocket", "internal/txgroup"},
+		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/settingrisk", "internal/streamsocket", "internal/txgroup"},
 		forbidden: []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
