@@ -19,7 +19,7 @@ func TestPermissionErrorsNameWhatIsMissing(t *testing.T) {
 	in.createTenant("acme", map[string][]string{"worker": {"claim"}, "viewer": {"read"}, "admin": {"admin:tenant"}})
 	for name, m := range map[string]*warifuv1.CreateKeyRequest{
 		"billing":         {Tenant: "acme", Scopes: []string{"claim", "read"}, ConsumerPrefix: "billing/"},
-		"platform viewer": {Scopes: []string{"read"}},
+		"platform viewer": {AllTenants: true, Scopes: []string{"read"}},
 	} {
 		m.Change = changeAtVersion(0)
 		made, err := in.tenantAdmin("platform").CreateKey(ctx, m)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/plural"
@@ -67,25 +68,23 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	}
 	c := s.consequence(ctx, actor.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
 	c.Notes = append(c.Notes, s.failOpenNotes(ctx, &row)...)
+	was, is := s.consumerMessage(actor.declared(row.Tenant, row.Name)), s.consumerMessage(&row)
+	warnings := settingrisk.Consumer(was, is)
 	if m.GetChange().GetDryRun() {
-		version := int64(0)
-		if d := actor.declared(actor.tenantID(), m.GetName()); d != nil {
-			version = d.Version
-		}
-		return &warifuv1.PutConsumerResponse{Consumer: s.consumerMessage(&row), Consequence: c}, checkVersion(m.GetChange(), version)
+		return &warifuv1.PutConsumerResponse{Consumer: is, Consequence: c, Warnings: warnings}, checkVersion(m.GetChange(), was.GetVersion())
 	}
 	if row.Version = m.GetChange().GetExpectedVersion(); row.Version == 0 && before != nil && before.Retired {
 		row.Version = before.Version // the caller cannot see a retired row's version
 	}
 	err = s.apply(ctx, registry.Change{
 		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
-		Audit: []registry.AuditEntry{actor.auditEntry("consumer.put", row.Name, m.GetChange(), s.consumerMessage(actor.declared(row.Tenant, row.Name)), s.consumerMessage(&row))},
+		Audit: []registry.AuditEntry{actor.auditEntry("consumer.put", row.Name, m.GetChange(), was, is)},
 	})
 	if err != nil {
 		return nil, writeFault(err)
 	}
 	stored, err := s.readConsumer(ctx, row.Tenant, row.Name)
-	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c}, err)
+	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c, Warnings: warnings}, err)
 }
 
 // parsePolicy builds a consumer row from the request. If the consumer already has a row, the new

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/tenant"
@@ -54,8 +55,10 @@ func (s *groupService) PutGroupBinding(ctx context.Context, m *warifuv1.PutGroup
 		return nil, err
 	}
 	scopes := tenant.ScopesOf(m.GetScopes())
+	var warnings []string
 	b, err := s.changeBinding(ctx, "group.bind", m, func(actor *caller, old *registry.GroupBinding) (*registry.GroupBinding, error) {
 		next := &registry.GroupBinding{Group: m.GetGroup(), Scopes: scopes.Names(), ID: registry.NewID(), Updated: claim.FromTime(s.cfg.Clock())}
+		warnings = settingrisk.GroupBinding(bindingMessage(old), bindingMessage(next))
 		var had tenant.Scope
 		others := len(actor.tenant.GroupBindings)
 		if old != nil {
@@ -71,7 +74,7 @@ func (s *groupService) PutGroupBinding(ctx context.Context, m *warifuv1.PutGroup
 		}
 		return next, s.requireFeature(ctx, presence.GroupBindings)
 	})
-	return &warifuv1.PutGroupBindingResponse{Binding: bindingMessage(b)}, err
+	return &warifuv1.PutGroupBindingResponse{Binding: bindingMessage(b), Warnings: warnings}, err
 }
 
 // DeleteGroupBinding ends a group's access.

@@ -59,7 +59,7 @@ func (s *tenantService) CreateKey(ctx context.Context, m *warifuv1.CreateKeyRequ
 		row.Expires = claim.FromTime(m.GetExpiresAt().AsTime())
 	}
 	setLifetime(&row, now, row.Expires)
-	if err := validateScopes(&row); err != nil {
+	if err := cmp.Or(actor.checkKeyOwner(m), validateScopes(&row)); err != nil {
 		return nil, err
 	}
 	text, err := generateKey(m.GetEnvironment(), &row)
@@ -207,14 +207,19 @@ func (s *tenantService) RevokeKey(ctx context.Context, m *warifuv1.RevokeKeyRequ
 	if err != nil {
 		return nil, err
 	}
+	now := claim.FromTime(s.cfg.Clock())
+	remaining, err := actor.remainingAdminKeys(old, now)
+	if err != nil {
+		return nil, err
+	}
 	row := *old
-	row.Revoked = cmp.Or(row.Revoked, claim.FromTime(s.cfg.Clock()))
+	row.Revoked = cmp.Or(row.Revoked, now)
 	if m.GetChange().GetDryRun() || old.Revoked != 0 {
 		return &warifuv1.RevokeKeyResponse{Key: keyMessage(&row, 0)}, nil
 	}
 	row.Version = cmp.Or(m.GetChange().GetExpectedVersion(), row.Version)
 	err = s.apply(ctx, registry.Change{
-		ID: actor.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)},
+		ID: actor.changeID(m), Keys: []registry.Write[registry.Key]{registry.Put(row)}, UnchangedKeys: remaining,
 		Audit: []registry.AuditEntry{actor.auditEntry("key.revoke", row.ID, m.GetChange(), keyMessage(old, 0), keyMessage(&row, 0))},
 	})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/server/fault"
@@ -102,7 +103,8 @@ func (s *webhookService) PutWebhook(ctx context.Context, m *warifuv1.PutWebhookR
 	if m.GetChange().GetDryRun() {
 		secret = ""
 	}
-	return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(saved), Secret: secret}, nil
+	after := s.webhookMessage(saved)
+	return &warifuv1.PutWebhookResponse{Webhook: after, Secret: secret, Warnings: settingrisk.Webhook(s.webhookMessage(old), after)}, nil
 }
 
 // putAction names a PutWebhook call in the audit log.

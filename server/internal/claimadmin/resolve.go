@@ -262,7 +262,7 @@ func (s *Service) audit(ctx context.Context, entries []registry.AuditEntry) erro
 	return nil
 }
 
-// ResolveClaims applies one action to a page of matching claims.
+// ResolveClaims applies one action to a page of matching claims, or to the listed ones.
 func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
@@ -271,6 +271,9 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	v, action, f := bulkVerb(actor, m)
 	if f != nil {
 		return nil, f
+	}
+	if len(m.GetClaims()) > 0 {
+		return s.resolveListed(ctx, actor, m, &v, action)
 	}
 	l, f := s.parseFilter(actor, action, m, bulkMax)
 	if f != nil {
@@ -294,6 +297,7 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 		Matched: uint32(len(vs)), Scanned: found.scanned, NextPageToken: found.nextPageToken, //nolint:gosec // at most bulkMax
 	}
 	if m.GetDryRun() || len(vs) == 0 {
+		res.Claims = claimVersions(vs)
 		return res, nil
 	}
 	n, _, err := s.applyVerbs(ctx, actor, vs, action, m.GetReason())
@@ -308,7 +312,7 @@ func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb
 		return v, "", errReason
 	case m.GetConsumer() == "":
 		return v, "", fault.Invalid("consumer", limitBulkNamed)
-	case len(m.GetStates()) == 0:
+	case len(m.GetStates()) == 0 && len(m.GetClaims()) == 0:
 		return v, "", fault.Invalid("states", limitBulkStates)
 	}
 	switch m.GetAction() {
