@@ -28,7 +28,7 @@ func TestGroupBindingsAreManagedByCommandsAndByApply(t *testing.T) {
 
 	// Bindings that commands change appear in the export, and apply --prune removes the extra one.
 	run("groups bind extra --tenant team --scope read")(exit.OK, "extra", "")
-	run("groups bind 007 --tenant team --scope read,admin:tenant")(exit.OK, "read,admin:tenant", "")
+	run("groups bind 007 --tenant team --scope read,admin:tenant --yes")(exit.OK, "read,admin:tenant", "")
 	run("groups bind extra --tenant team --scope admin:platform")(exit.Usage, "", "--scope")
 	s.export()
 	s.warifu("export").Want(t, exit.OK, "name: extra", "")

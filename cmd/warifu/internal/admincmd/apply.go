@@ -64,8 +64,9 @@ The server checks all changes, in order, before it applies the first. If it woul
 refuse one, the command changes nothing, with or without --dry-run. To allow for
 that check, --timeout defaults to 30s.
 
-The command asks for confirmation before it weakens a policy, tightens a tenant's
-limits or prunes anything.`
+The command asks for confirmation before it weakens a guarantee, widens a key, changes a
+group's scopes, sends webhook messages elsewhere or with more data, tightens a tenant's
+limits or prunes anything. That includes a setting that is reset because the file omits it.`
 
 // applyTimeout allows for the request that checks all changes of a large tenant.
 const applyTimeout = 30 * time.Second

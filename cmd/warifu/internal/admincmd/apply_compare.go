@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -103,9 +104,7 @@ func (a *applier) compareTenant(ctx context.Context, t *declaredTenant) (s *step
 		return nil, true, nil
 	}
 	s.Action, s.version = stepUpdate, stored.GetVersion()
-	if tightens(stored, next) {
-		s.warnings = []string{"claims that are accepted now may be rejected"}
-	}
+	s.warnings = settingrisk.Tenant(stored, next)
 	setRequest(a, s, a.platformAPI.UpdateTenant, &warifuv1.UpdateTenantRequest{
 		Name: next.GetName(), StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
 	})
@@ -197,7 +196,9 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 	if stored != nil {
 		s.Action, s.version = stepUpdate, stored.GetVersion()
 		s.Fields = consumerDifference(stored, policy, wanted)
-		s.warnings = weakenedGuarantees(stored.GetPolicy(), policy)
+		s.warnings = settingrisk.Consumer(stored, &warifuv1.Consumer{
+			Policy: policy, Note: wanted.Note, Labels: wanted.Labels, Aliases: stored.GetAliases(), // aliases have their own steps
+		})
 		if len(s.Fields) == 0 {
 			return nil, nil
 		}

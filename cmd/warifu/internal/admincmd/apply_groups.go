@@ -10,7 +10,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
-	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -58,9 +58,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 		if old != nil {
 			s.Action = stepUpdate
 		}
-		if !tenant.ScopesOf(g.Scopes).Has(tenant.ScopesOf(old.GetScopes())) {
-			s.warnings = []string{"the group's members lose a scope within 5 s"}
-		}
+		s.warnings = settingrisk.GroupBinding(old, &warifuv1.GroupBinding{Scopes: g.Scopes})
 		setRequest(a, s, a.groupAPI.PutGroupBinding, &warifuv1.PutGroupBindingRequest{Tenant: tenantName, Group: g.Name, Scopes: g.Scopes})
 		steps = append(steps, s)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/server/tenant"
 )
 
@@ -103,7 +104,7 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 		case d.expiry() != nil && !d.Expires.After(a.sys.Now()):
 			output.Row(a.sys.Stderr, fmt.Sprintf("key %s is skipped because its expiry, %s, has passed", d.Name, output.Time(d.expiry())))
 		default:
-			steps = append(steps, a.createKeyStep(tenantName, d))
+			steps = append(steps, a.createKeyStep(tenantName, d, newestNamed(active, d.Name)))
 		}
 	}
 	for _, k := range active {
@@ -123,7 +124,7 @@ func (a *applier) compareKeys(ctx context.Context, tenantName string, exists boo
 // activeKeys returns the tenant's keys that are neither revoked nor expired.
 func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv1.Key, error) {
 	// Without a tenant name, the server uses the tenant of the caller's API key. A platform admin
-	// key has no tenant, so the command would list and create platform-wide keys by mistake.
+	// key has no tenant, so the command would list and prune platform admin keys by mistake.
 	// ListConsumers fails for such a caller, and is called only as a check.
 	if tenantName == "" {
 		if _, err := client.Call(ctx, &a.client, a.tenantAPI.ListConsumers, &warifuv1.ListConsumersRequest{PageSize: 1}); err != nil {
@@ -134,8 +135,20 @@ func (a *applier) activeKeys(ctx context.Context, tenantName string) ([]*warifuv
 	return slices.DeleteFunc(found, func(k *warifuv1.Key) bool { return keyState(k, a.sys.Now()) != keyActive }), err
 }
 
-func (a *applier) createKeyStep(tenantName string, d *declaredKey) *step {
+// newestNamed returns the latest of the keys with a name, or nil if there is none.
+func newestNamed(keys []*warifuv1.Key, name string) (newest *warifuv1.Key) {
+	for _, k := range keys {
+		if k.GetNote() == name && (newest == nil || k.GetCreatedAt().AsTime().After(newest.GetCreatedAt().AsTime())) {
+			newest = k
+		}
+	}
+	return newest
+}
+
+// createKeyStep returns the step that creates a key. old is the key that it replaces, or nil.
+func (a *applier) createKeyStep(tenantName string, d *declaredKey, old *warifuv1.Key) *step {
 	s := &step{Action: stepCreate, Tenant: tenantName, Key: d.Name, changeID: uuid.New().String()}
+	s.warnings = settingrisk.Key(old, &warifuv1.Key{Scopes: d.Scopes, ConsumerPrefix: d.ConsumerPrefix, ExpiresAt: d.expiry()})
 	s.Fields = appendIfChanged(s.Fields, "scopes", "-", scopeText(d.Scopes))
 	s.Fields = appendIfChanged(s.Fields, "consumer_prefix", "-", output.OrDash(d.ConsumerPrefix))
 	s.Fields = appendIfChanged(s.Fields, "expires", output.Time(nil), output.Time(d.expiry()))

@@ -18,6 +18,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 )
 
 // declaredWebhook is a tenant's webhook in the file. The zero value declares that it has none.
@@ -84,6 +85,7 @@ func (a *applier) putWebhookStep(tenant string, stored *warifuv1.Webhook, wanted
 		s.Fields = append(s.Fields, fieldChange{Field: "url", Before: output.OrDash(maskURL(stored.GetUrl())), After: maskURL(wanted.URL)})
 	}
 	s.Fields = appendIfChanged(s.Fields, "omit_event_ids", strconv.FormatBool(stored.GetOmitEventIds()), strconv.FormatBool(wanted.OmitEventIDs))
+	s.warnings = settingrisk.Webhook(stored, &warifuv1.Webhook{Url: wanted.URL, OmitEventIds: wanted.OmitEventIDs})
 	put := bindRequest(a, s, a.webhookAPI.PutWebhook, &warifuv1.PutWebhookRequest{Tenant: tenant, Url: wanted.URL, OmitEventIds: wanted.OmitEventIDs})
 	s.send = func(ctx context.Context, c *warifuv1.Change) (*warifuv1.Consequence, error) {
 		res, err := put(ctx, c)

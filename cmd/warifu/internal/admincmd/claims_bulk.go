@@ -2,6 +2,7 @@ package admincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -16,6 +17,9 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
 )
+
+// bulkRoundMax limits the claims that one confirmation covers, because they are kept in memory.
+const bulkRoundMax = 250_000
 
 // bulkCounts is a bulk command's output. MovedOn counts claims that changed concurrently.
 type bulkCounts struct {
@@ -36,9 +40,10 @@ func newBulkClaimAction(sys *system.System, verb claimVerb) *cobra.Command {
 
 ` + verb.long + `
 
-The command counts the matching claims and asks for confirmation. Claims that change
-in the meantime are skipped and counted, and the exit code is then 7. If the command
-is interrupted, run it again to process the claims that still match.`,
+The command counts the matching claims and asks for confirmation. It changes only the
+claims that it counted. Those that change in the meantime are skipped, and the exit code
+is then 7. It asks again after each 250,000 claims. If the command is interrupted, run it
+again to process the claims that still match.`,
 		Example:           verb.exampleAll,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
 	}
@@ -74,63 +79,103 @@ is interrupted, run it again to process the claims that still match.`,
 }
 
 func (c *claimActionCommand) runBulk(ctx context.Context, req *warifuv1.ResolveClaimsRequest) error {
-	counted, err := c.sendPages(ctx, req, true)
-	if err != nil {
+	sum := bulkCounts{DryRun: c.change.DryRun}
+	for token := ""; ; {
+		round, err := c.countRound(ctx, req, token)
+		if err == nil {
+			err = c.applyRound(ctx, req, round, &sum)
+		}
+		if err != nil {
+			return sum.stoppedBy(err)
+		}
+		if token = round.next; token == "" {
+			break
+		}
+	}
+	if err := c.printCounts(sum); err != nil {
 		return err
 	}
-	output.Row(c.sys.Stderr, fmt.Sprintf("%d claims of %s match", counted.Matched, output.Plain(req.GetConsumer())))
-	if c.change.DryRun || counted.Matched == 0 {
-		counted.DryRun = c.change.DryRun
-		return c.printCounts(counted)
-	}
-	if err := c.change.Confirm(req.GetConsumer()); err != nil {
-		return err
-	}
-	done, err := c.sendPages(ctx, req, false)
-	if err != nil {
-		return exit.With(exit.CodeOf(err),
-			fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", done.Changed, err))
-	}
-	if err := c.printCounts(done); err != nil {
-		return err
-	}
-	if done.MovedOn > 0 {
-		return exit.With(exit.Conflict, fmt.Errorf("%d claims changed concurrently and were skipped; check them with 'warifu claims list'", done.MovedOn))
+	if sum.MovedOn > 0 {
+		return exit.With(exit.Conflict, fmt.Errorf("%d claims changed concurrently and were skipped; check them with 'warifu claims list'", sum.MovedOn))
 	}
 	return nil
 }
 
-// sendPages sends one request per page. On an error, it also returns the counts so far.
-func (c *claimActionCommand) sendPages(ctx context.Context, req *warifuv1.ResolveClaimsRequest, dryRun bool) (bulkCounts, error) {
-	var sum bulkCounts
-	request := proto.CloneOf(req)
-	request.DryRun = dryRun
-	status, advice := "changing claims", "run the command again to process the claims that still match"
-	if dryRun {
-		status, advice = "counting", "nothing has been changed; --prefix, or --states without COMPLETED, narrows the search"
+// stoppedBy adds to an error what the command had done before it.
+func (sum *bulkCounts) stoppedBy(err error) error {
+	if sum.Matched == 0 {
+		return err
 	}
-	work := task.Start(c.sys, status, advice)
+	return exit.With(exit.CodeOf(err),
+		fmt.Errorf("stopped after %d claims: %w\nrun the command again to process the claims that still match", sum.Changed, err))
+}
+
+// bulkRound holds the claims that one confirmation covers.
+type bulkRound struct {
+	pages   [][]*warifuv1.ClaimVersion // none under --dry-run
+	matched uint64
+	next    string // the page token of the next round, if there is one
+}
+
+// countRound reads the matching claims from a page token on. A dry run keeps no claims, so it counts all.
+func (c *claimActionCommand) countRound(ctx context.Context, req *warifuv1.ResolveClaimsRequest, token string) (*bulkRound, error) {
+	request := proto.CloneOf(req)
+	request.DryRun = true
+	work := task.Start(c.sys, "counting", "counting changes nothing; --prefix, or --states without COMPLETED, narrows the search")
 	defer work.Stop()
-	var scanned int64
-	for {
-		resp, err := client.CallOnce(ctx, &c.client, c.api.ResolveClaims, request)
+	round := &bulkRound{next: token}
+	for scanned := int64(0); ; {
+		request.PageToken = round.next
+		resp, err := client.CallPaced(ctx, &c.client, c.api.ResolveClaims, request)
 		if err != nil {
-			return sum, err
+			return nil, err
 		}
-		sum.Matched += uint64(resp.GetMatched())
+		if !c.change.DryRun && resp.GetMatched() > 0 {
+			if len(resp.GetClaims()) == 0 {
+				return nil, exit.With(exit.Precondition,
+					errors.New("the server is of an earlier release, which cannot limit a change to the counted claims; upgrade it, or use 'warifu claims resolve-file'"))
+			}
+			round.pages = append(round.pages, resp.GetClaims())
+		}
+		round.matched += uint64(resp.GetMatched())
+		scanned += int64(resp.GetScanned())
+		work.Setf("counting: %s", client.SearchStatus(int64(round.matched), scanned)) //nolint:gosec // a count of claims
+		switch round.next = resp.GetNextPageToken(); {
+		case round.next == "", !c.change.DryRun && round.matched >= bulkRoundMax:
+			return round, nil
+		case round.next == request.GetPageToken():
+			return nil, client.ErrSamePage
+		}
+	}
+}
+
+// applyRound asks for confirmation, changes the round's claims and adds them to sum.
+func (c *claimActionCommand) applyRound(ctx context.Context, req *warifuv1.ResolveClaimsRequest, round *bulkRound, sum *bulkCounts) error {
+	output.Row(c.sys.Stderr, fmt.Sprintf("%d claims of %s match", round.matched, output.Plain(req.GetConsumer())))
+	if round.next != "" {
+		output.Row(c.sys.Stderr, "- more may match; the command counts them after it has changed these")
+	}
+	if len(round.pages) > 0 {
+		if err := c.change.Confirm(req.GetConsumer()); err != nil {
+			return err
+		}
+	}
+	sum.Matched += round.matched
+	work := task.Start(c.sys, "changing claims", "run the command again to process the claims that still match")
+	defer work.Stop()
+	for _, page := range round.pages {
+		// A resend is safe, because each claim is named with its fencing token and state.
+		resp, err := client.CallPaced(ctx, &c.client, c.api.ResolveClaims, &warifuv1.ResolveClaimsRequest{
+			Tenant: req.GetTenant(), Consumer: req.GetConsumer(), Action: req.GetAction(), Completion: req.GetCompletion(), Reason: req.GetReason(), Claims: page,
+		})
+		if err != nil {
+			return err
+		}
 		sum.Changed += uint64(resp.GetChanged())
 		sum.MovedOn += uint64(resp.GetMovedOn())
-		scanned += int64(resp.GetScanned())
-		work.Setf("%s: %s", status, client.SearchStatus(int64(sum.Matched), scanned)) //nolint:gosec // a count of claims
-		next := resp.GetNextPageToken()
-		if next == "" {
-			return sum, nil
-		}
-		if next == request.GetPageToken() {
-			return sum, client.ErrSamePage
-		}
-		request.PageToken = next
+		work.Setf("changing claims: %d of %d", sum.Changed+sum.MovedOn, sum.Matched)
 	}
+	return nil
 }
 
 func (c *claimActionCommand) printCounts(counts bulkCounts) error {

@@ -23,6 +23,14 @@ func (c *baseCommand) bindBase(sys *system.System, cmd *cobra.Command) {
 	c.out.Bind(cmd)
 }
 
+// warn prints the warnings about a change, and reports whether there are any to confirm.
+func (c *baseCommand) warn(warnings []string) bool {
+	for _, text := range warnings {
+		output.Row(c.sys.Stderr, "- "+text)
+	}
+	return len(warnings) > 0
+}
+
 type tenantAdminCommand struct {
 	baseCommand
 	api warifuv1connect.TenantAdminServiceClient

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -117,22 +118,17 @@ func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Con
 	if err != nil {
 		return err
 	}
-	var warnings []string
-	if stored != nil {
-		warnings = weakenedGuarantees(stored.GetPolicy(), next.GetPolicy())
-	}
-	for _, text := range warnings {
-		output.Row(c.sys.Stderr, "- "+text)
-	}
+	next.Aliases = stored.GetAliases()
+	risky := c.warn(settingrisk.Consumer(stored, next))
 	name := next.GetName()
-	err = c.change.Apply(ctx, name, len(warnings) > 0, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+	err = c.change.Apply(ctx, name, risky, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		resp, err := client.Call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: c.client.Tenant(), Name: name, Policy: next.GetPolicy(), Note: next.GetNote(), Labels: next.GetLabels(),
 			Change: c.change.Message(version, dryRun),
 		})
 		if err == nil && resp.GetConsumer() != nil && !dryRun {
 			next = resp.GetConsumer()
-			if len(warnings) == 0 { // otherwise the preview has shown it
+			if !risky { // otherwise the preview has shown it
 				printJournalNote(c.sys.Stderr, resp.GetConsequence())
 			}
 		}

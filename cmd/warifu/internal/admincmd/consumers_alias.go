@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 )
 
 func newConsumersRename(sys *system.System) *cobra.Command {
@@ -116,7 +117,7 @@ func (a *applier) compareAliases(tenant string, stored *warifuv1.Consumer, wante
 			continue
 		}
 		s := newStep(alias, "-")
-		s.warnings = []string{"the alias will be removed"}
+		s.warnings = settingrisk.Consumer(&warifuv1.Consumer{Aliases: []string{alias}}, &warifuv1.Consumer{})
 		setRequest(a, s, a.aliasAPI.RemoveAlias, &warifuv1.RemoveAliasRequest{Tenant: tenant, Alias: alias})
 	}
 	return steps

@@ -1,11 +1,9 @@
 package admincmd
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -160,34 +158,4 @@ func (p *declaredPolicy) rows() [][2]string {
 		out = append(out, [2]string{v.Type().Field(i).Tag.Get("yaml"), value})
 	}
 	return out
-}
-
-// weakenedGuarantees returns a warning for each guarantee that the new policy weakens.
-func weakenedGuarantees(before, after *warifuv1.ConsumerPolicy) []string {
-	var out []string
-	warnIf := func(is bool, text string) {
-		if is {
-			out = append(out, text)
-		}
-	}
-	windowBefore, retentionBefore := windowAndRetention(before)
-	windowAfter, retentionAfter := windowAndRetention(after)
-	warnIf(windowAfter < windowBefore, "the redelivery window is shortened")
-	warnIf(retentionAfter < retentionBefore, "retention is shortened")
-	was, is := declaredPolicyOf(before), declaredPolicyOf(after)
-	warnIf(was.OnLeaseLoss == "HOLD" && is.OnLeaseLoss != "HOLD", "events whose lease expires will be granted again instead of waiting for an operator")
-	warnIf(is.OnUnavailable == "FAIL_OPEN" && was.OnUnavailable != "FAIL_OPEN", "events may run without deduplication while the store is unavailable")
-	warnIf(was.DigestRequired && !is.DigestRequired, "digests are no longer required")
-	warnIf(was.EventTimeRequired && !is.EventTimeRequired, "event times are no longer required")
-	warnIf(was.Sliding && !is.Sliding, "duplicates no longer extend retention")
-	warnIf(is.OnTooOld == "GRANT" && was.OnTooOld != "GRANT", "events whose records may have expired will be granted as new, and may run again")
-	warnIf(is.AcceptNoCommonScheme && !was.AcceptNoCommonScheme, "digests with no scheme in common will count as a match")
-	return out
-}
-
-// windowAndRetention returns the redelivery window and retention with defaults applied.
-func windowAndRetention(p *warifuv1.ConsumerPolicy) (window, retention time.Duration) {
-	const windowDefault = 24 * time.Hour
-	window = cmp.Or(p.GetRedeliveryWindow().AsDuration(), windowDefault)
-	return window, cmp.Or(p.GetRetention().AsDuration(), 2*window)
 }

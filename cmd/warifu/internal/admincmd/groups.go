@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 )
 
 const unbindWarning = "the group's members lose this access within 5 s, and only a platform admin can bind the group again"
@@ -50,18 +51,21 @@ func (c *groupCommand) connectGroups() error {
 	return err
 }
 
-// prepareChange returns the version of the group's binding, or 0 if it has none.
-func (c *groupCommand) prepareChange(ctx context.Context, group string) (int64, error) {
+// prepareChange returns the group's binding and the version to expect. They are nil and 0 if it has none.
+func (c *groupCommand) prepareChange(ctx context.Context, group string) (*warifuv1.GroupBinding, int64, error) {
 	if err := c.connectGroups(); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
 	if err := c.change.Prepare(); err != nil {
-		return 0, err
+		return nil, 0, err
 	}
-	return c.change.Version(func() (int64, error) {
-		all, err := groupBindings(ctx, &c.client, c.groups, c.client.Tenant())
-		return bindingOf(all, group).GetVersion(), err
-	})
+	all, err := groupBindings(ctx, &c.client, c.groups, c.client.Tenant())
+	if err != nil {
+		return nil, 0, err
+	}
+	stored := bindingOf(all, group)
+	version, err := c.change.Version(func() (int64, error) { return stored.GetVersion(), nil })
+	return stored, version, err
 }
 
 func groupBindings(ctx context.Context, remote *client.Flags, api warifuv1connect.GroupServiceClient, tenant string) ([]*warifuv1.GroupBinding, error) {
@@ -110,7 +114,8 @@ func newGroupsBind(sys *system.System) *cobra.Command {
 		Use: "bind GROUP", Short: "Bind a group to a tenant, or replace its scopes", Args: cobra.ExactArgs(1),
 		Long: `Binding a new group requires a platform admin key. A tenant admin can change the scopes
 of a group that is bound. Your API key must have each scope that you add, except that a
-platform admin key may add claim.`,
+platform admin key may add claim. The command asks for confirmation before it changes
+the scopes of a bound group.`,
 		Example: `  warifu groups bind shop-oncall --tenant shop --scope read,resolve --reason "new team"`,
 	}
 	c.bind(sys, cmd)
@@ -120,12 +125,13 @@ platform admin key may add claim.`,
 		if foldScopes(scopes); !validTenantScopes(scopes) {
 			return exit.Usagef("--scope must be one or more of %s", tenantScopes)
 		}
-		version, err := c.prepareChange(cmd.Context(), args[0])
+		stored, version, err := c.prepareChange(cmd.Context(), args[0])
 		if err != nil {
 			return err
 		}
 		var resp *warifuv1.PutGroupBindingResponse
-		err = c.change.Apply(cmd.Context(), args[0], false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		risky := c.warn(settingrisk.GroupBinding(stored, &warifuv1.GroupBinding{Scopes: scopes}))
+		err = c.change.Apply(cmd.Context(), args[0], risky, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 			resp, err = client.Call(ctx, &c.client, c.groups.PutGroupBinding, &warifuv1.PutGroupBindingRequest{
 				Tenant: c.client.Tenant(), Group: args[0], Scopes: scopes, Change: c.change.Message(version, dryRun),
 			})
@@ -148,7 +154,7 @@ func newGroupsUnbind(sys *system.System) *cobra.Command {
 	c.bind(sys, cmd)
 	c.change.BindVersion(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		version, err := c.prepareChange(cmd.Context(), args[0])
+		_, version, err := c.prepareChange(cmd.Context(), args[0])
 		if err != nil {
 			return err
 		}

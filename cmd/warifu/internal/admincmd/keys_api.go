@@ -28,14 +28,18 @@ func newKeysCreate(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create", Short: "Create an API key and print it once", Args: cobra.NoArgs,
 		Long: `Creates an API key and prints it, or writes it to the --out file. The server stores only
-a hash, so the key cannot be shown again. With a platform admin key and no tenant, the
-new key belongs to the platform instead of a tenant.`,
+a hash, so the key cannot be shown again.
+
+With a platform admin key, pass --tenant. A key whose scopes apply in every tenant needs
+--all-tenants or the admin:platform scope instead.`,
 		Example: `  warifu keys create --tenant shop --scope claim,read --out workers.key --reason "key for the workers"
-  warifu keys create --scope read --consumer-prefix billing --expires 90d --reason "support access"`,
+  warifu keys create --scope read --consumer-prefix billing --expires 90d --reason "support access"
+  warifu keys create --all-tenants --scope read --reason "support for all teams"`,
 	}
 	c.bind(sys, cmd)
 	out.bind(cmd)
 	cmd.Flags().StringSliceVar(&req.Scopes, "scope", nil, "permissions of the key (required): claim, read, resolve, admin:tenant, admin:platform")
+	cmd.Flags().BoolVar(&req.AllTenants, "all-tenants", false, "create a key whose scopes apply in every tenant (requires a platform admin key)")
 	cmd.Flags().StringVar(&req.ConsumerPrefix, "consumer-prefix", "", "restrict the key to consumers whose names have this prefix")
 	cmd.Flags().StringVar(&expires, "expires", "", "`time` when the key expires: "+futureForms+" such as 90d (default: never)")
 	cmd.Flags().StringVar(&req.Note, "note", "", "free-text description, such as the key's owner")
@@ -223,6 +227,8 @@ func newKeysRevoke(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke an API key on all servers within 5 s", Args: cobra.ExactArgs(1),
+		Long: `Revokes an API key. The server refuses to revoke the last platform admin key. If that key
+has leaked, replace it with 'warifu keys rotate --overlap 0s'.`,
 		Example:           `  warifu keys revoke 7k2m9q4xw8d3hb5t --tenant shop --reason "the key leaked"`,
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteKeys),
 	}

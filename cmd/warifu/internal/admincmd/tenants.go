@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 )
 
 // TenantsCommand returns `warifu tenants`.
@@ -199,7 +201,8 @@ func newTenantsUpdate(sys *system.System) *cobra.Command {
 			return err
 		}
 		next := settings.overlay(stored)
-		err = c.change.Apply(cmd.Context(), args[0], newName != "" || tightens(stored, next), func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+		next.Name = cmp.Or(newName, next.GetName())
+		err = c.change.Apply(cmd.Context(), args[0], c.warn(settingrisk.Tenant(stored, next)), func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 			resp, err := client.Call(ctx, &c.client, c.api.UpdateTenant, &warifuv1.UpdateTenantRequest{
 				Name: args[0], NewName: newName, StrictConsumers: next.GetStrictConsumers(), Quotas: next.GetQuotas(), Note: next.GetNote(),
 				Change: c.change.Message(version, dryRun),

@@ -77,18 +77,3 @@ func (t *tenantFlags) overlay(stored *warifuv1.Tenant) *warifuv1.Tenant {
 	}
 	return next
 }
-
-// tightens reports whether the new settings could reject a request that the old ones allow.
-func tightens(before, after *warifuv1.Tenant) bool {
-	if after.GetStrictConsumers() && !before.GetStrictConsumers() {
-		return true
-	}
-	was := quotaFields(cloneQuotas(before))
-	for i, q := range quotaFields(cloneQuotas(after)) {
-		old, now := *was[i].value, *q.value
-		if old != now && (now == 0 || old == 0 || now < old) { // 0 selects the server's default, which is unknown here
-			return true
-		}
-	}
-	return false
-}

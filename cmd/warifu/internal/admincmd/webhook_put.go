@@ -15,6 +15,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/settingrisk"
 )
 
 var errSecretLost = errors.New("the webhook was saved, but the response with its secret was lost; get a new one with 'warifu webhook rotate-secret'")
@@ -31,6 +32,7 @@ func newWebhookSet(sys *system.System) *cobra.Command {
 		Use: "set URL", Short: "Create the webhook or change its URL", Args: cobra.ExactArgs(1), ValidArgsFunction: cobra.NoFileCompletions,
 		Long: `Creates the tenant's webhook and shows its signing secret once. The webhook first gets
 the claims that are already in doubt. If it exists, the command keeps its secret.
+It asks for confirmation before it changes the URL or adds event IDs to messages.
 
 The URL must use https, and its host must have public addresses, unless the operator
 lists it in tenant_webhook_allow_hosts.`,
@@ -102,7 +104,8 @@ func (c *webhookCommand) put(ctx context.Context, stored *warifuv1.Webhook, req 
 		}
 	}
 	var res *warifuv1.PutWebhookResponse
-	err = c.change.Apply(ctx, "", false, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
+	risky := c.warn(settingrisk.Webhook(stored, &warifuv1.Webhook{Url: req.GetUrl(), OmitEventIds: req.GetOmitEventIds()}))
+	err = c.change.Apply(ctx, "", risky, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		req.Tenant, req.Change = c.client.Tenant(), c.change.Message(version, dryRun)
 		res, err = client.Call(ctx, &c.client, c.api.PutWebhook, req)
 		return nil, err

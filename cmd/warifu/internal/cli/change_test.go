@@ -205,25 +205,34 @@ func TestBulkCommandCountsAllPagesBeforeChangingAny(t *testing.T) {
 	if !strings.Contains(got.Stderr, "5 claims of inventory match") {
 		t.Errorf("stderr = %q, want a count of 5 matches", got.Stderr)
 	}
-	if calls := f.takeMethodNames(); calls != strings.Repeat("ResolveClaims(dry) ", 3)+"ResolveClaims ResolveClaims ResolveClaims" {
-		t.Errorf("calls = %q, want 3 dry runs and then 3 changes", calls)
+	if calls := f.takeMethodNames(); calls != strings.Repeat("ResolveClaims(dry) ", 3)+"ResolveClaims ResolveClaims" {
+		t.Errorf("calls = %q, want 3 dry runs and then a change for each page with matches", calls)
 	}
 }
 
-// A bulk change has no change ID, so the server cannot deduplicate it.
-func TestBulkChangeIsRetriedOnlyIfCertainlyNotApplied(t *testing.T) {
+func TestBulkCommandAsksAgainAfterEachRound(t *testing.T) {
+	t.Parallel()
+	f := newPopulatedFake(t)
+	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 250_000, Changed: 250_000}, {Matched: 3, Changed: 3}}
+	args := []string{"claims", "forget-all", "inventory", "--states", "COMPLETED", "--reason", "r"}
+	f.runAtTerminal("inventory\nno\n", args...).Want(t, exit.Declined, "", "stopped after 250000 claims")
+	if calls := f.takeMethodNames(); calls != "ResolveClaims(dry) ResolveClaims ResolveClaims(dry)" {
+		t.Errorf("calls = %q, want only the first round changed", calls)
+	}
+	f.run(append(args, "--yes")...).Want(t, exit.OK, "250003", "")
+	f.run(append(args, "--dry-run")...).Want(t, exit.OK, "250003", "250003 claims")
+}
+
+func TestBulkChangeIsResentAfterALostReply(t *testing.T) {
 	t.Parallel()
 	f := newPopulatedFake(t)
 	f.mu.bulkPages = []*warifuv1.ResolveClaimsResponse{{Matched: 2, Changed: 2}}
 	f.failNext("ResolveClaims", nil, lostReplyError()) // nil lets the dry run succeed
 	args := []string{"claims", "retry-all", "inventory", "--states", "IN_DOUBT", "--reason", "r", "--yes"}
-	f.run(args...).Want(t, exit.Unavailable, "", "run the command again")
-	if calls := f.takeMethodNames(); calls != "ResolveClaims(dry) ResolveClaims" {
-		t.Errorf("calls after a lost reply = %q, want a dry run and one change", calls)
-	}
-	f.failNext("ResolveClaims", nil, apiError(warifuv1.Reason_REASON_STORE_UNAVAILABLE))
 	f.run(args...).Want(t, exit.OK, "", "")
-	if gotCalls := f.takeMethodNames(); gotCalls != "ResolveClaims(dry) ResolveClaims ResolveClaims" {
-		t.Errorf("calls after STORE_UNAVAILABLE = %q, want a dry run, the change and one retry", gotCalls)
+	if calls := f.takeMethodNames(); calls != "ResolveClaims(dry) ResolveClaims ResolveClaims" {
+		t.Errorf("calls = %q, want a dry run, the change and one resend", calls)
 	}
+	f.failNext("ResolveClaims", nil, lostReplyError(), lostReplyError(), lostReplyError())
+	f.run(args...).Want(t, exit.Unavailable, "", "run the command again")
 }

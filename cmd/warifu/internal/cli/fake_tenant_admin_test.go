@@ -180,21 +180,25 @@ func (f *fakeAPI) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimReques
 	return &warifuv1.ForgetClaimResponse{Record: &warifuv1.ClaimRecord{EventId: m.GetEventId(), State: warifuv1.State_STATE_FORGOTTEN}}, err
 }
 
-// ResolveClaims returns the page of bulkPages that the token selects. A dry run reports
-// the matches but no changes.
+// ResolveClaims returns the page of bulkPages that a dry run's token selects. The fencing token of
+// each claim in it is the page's index, by which a change finds its counts.
 func (f *fakeAPI) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRequest) (*warifuv1.ResolveClaimsResponse, error) {
 	err := f.lockAndRecord(ctx, "ResolveClaims", m)
 	defer f.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
+	if !m.GetDryRun() {
+		return f.mu.bulkPages[m.GetClaims()[0].GetFence()], nil
+	}
 	n, _ := strconv.Atoi(m.GetPageToken())
 	if n >= len(f.mu.bulkPages) {
 		return &warifuv1.ResolveClaimsResponse{}, nil
 	}
 	page := proto.CloneOf(f.mu.bulkPages[n])
-	if m.GetDryRun() {
-		page.Changed, page.MovedOn = 0, 0
+	page.Changed, page.MovedOn = 0, 0
+	if page.GetMatched() > 0 {
+		page.Claims = []*warifuv1.ClaimVersion{{Fence: int64(n)}}
 	}
 	if n+1 < len(f.mu.bulkPages) {
 		page.NextPageToken = strconv.Itoa(n + 1)
