@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
 
-const firstLoadMax = 350_000; // gzipped bytes
+const firstLoadMax = 360_000; // gzipped bytes
 const folder = process.argv[2];
 const html = readFileSync(`${folder}/index.html`, "utf8");
 const files = [...html.matchAll(/(?:src|href)="\.\/([^"]+)"/g)].map((found) => found[1]);

@@ -50,7 +50,7 @@ async function openFormWithReason(button: string): Promise<void> {
 test("a bulk confirmation closes when the filter changes, as with the browser's Back button", async () => {
   const { rerender } = renderWithServer(list({ filter: { ...bank, prefix: "test-" } }), (router) => {
     router.rpc(ClaimAdminService.method.listClaims, () => ({}));
-    router.rpc(ClaimAdminService.method.resolveClaims, () => ({ matched: 2 }));
+    router.rpc(ClaimAdminService.method.resolveClaims, () => ({ matched: 1, claims: [{ eventId: "a" }] }));
   });
   await openFormWithReason("Forget all that match…");
   rerender(list({}));

@@ -7,6 +7,7 @@ import { useCallback, useEffect, useMemo, useSyncExternalStore, type ReactNode }
 import { fetchSession, signOut, type Session } from "../api/session";
 import { shouldRetry } from "../api/errors";
 import { consoleTransport } from "../api/transport";
+import { SecretDialog } from "../components/SecretDialog";
 import { activeSession, defaultTenant } from "./active-session";
 import { parseSearch, stringifySearch } from "./query-string";
 import { NoAccess } from "./tenant-switching";
@@ -70,6 +71,7 @@ export function App(): ReactNode {
       <SettingsProvider>
         <Notifications />
         <AuthGate />
+        <SecretDialog />
       </SettingsProvider>
     </QueryClientProvider>
   );

@@ -6,6 +6,7 @@ import { useMutation } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { hasScope } from "../api/session";
 import { lockWhileBusy } from "../components/ChangeForm";
+import { ignoreDoubleClick } from "../components/double-click";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
@@ -164,7 +165,13 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
             </Button>
-            <Button type="submit" color={colors[action]} loading={busy} disabled={reason.trim() === "" || !confirmed}>
+            <Button
+              type="submit"
+              color={colors[action]}
+              loading={busy}
+              disabled={reason.trim() === "" || !confirmed}
+              onClick={ignoreDoubleClick}
+            >
               {labels[action].replace("…", "")}
             </Button>
           </Group>

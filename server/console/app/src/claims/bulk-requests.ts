@@ -1,5 +1,5 @@
-import { type Client, Code, ConnectError } from "@connectrpc/connect";
-import { BulkAction, type ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
+import { type Client } from "@connectrpc/connect";
+import { BulkAction, type ClaimAdminService, type ClaimVersion } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, Outcome, State } from "../gen/warifu/v1/claim_pb";
 import { toRequest, type Filter } from "./filter";
 
@@ -13,13 +13,10 @@ function completionFor(action: BulkActionName): { completion?: { outcome: Outcom
 }
 
 export interface Tally {
-  readonly matched: number;
   readonly changed: number;
   /** Claims that were skipped because they changed concurrently. */
   readonly skipped: number;
 }
-
-export const emptyTally: Tally = { matched: 0, changed: 0, skipped: 0 };
 
 /** Returns the states that both match the filter and allow the action. */
 export function statesFor(
@@ -34,87 +31,90 @@ export function statesFor(
 
 type Admin = Client<typeof ClaimAdminService>;
 
-interface FilterJob {
+/** The most claims that one confirmation covers. The browser keeps them in memory. */
+const targetMax = 100_000;
+/** The server's limit on the claims in one request. */
+const batchMax = 100;
+
+interface Batch {
+  readonly consumer: string;
+  readonly claims: readonly Pick<ClaimVersion, "eventId" | "fence" | "state">[];
+}
+
+/** The claims that the user confirms, each with the fencing token and state that it had when it was read. */
+export interface Target {
+  readonly batches: readonly Batch[];
+  readonly count: number;
+  /** The search stopped at the limit, so more claims may match. */
+  readonly more: boolean;
+}
+
+export function selectionTarget(selected: readonly ClaimRecord[]): Target {
+  const batches: Batch[] = [];
+  for (const consumer of new Set(selected.map((c) => c.consumer))) {
+    const claims = selected.filter((c) => c.consumer === consumer).map(({ eventId, fence, state }) => ({ eventId, fence, state }));
+    for (let i = 0; i < claims.length; i += batchMax) batches.push({ consumer, claims: claims.slice(i, i + batchMax) });
+  }
+  return { batches, count: selected.length, more: false };
+}
+
+interface Search {
   readonly tenant: string;
   readonly filter: Filter;
   readonly states: readonly State[];
   readonly action: BulkActionName;
-  readonly reason: string;
-  readonly dryRun: boolean;
 }
 
-/** Applies the action to every claim that matches the filter, reporting progress after each page. */
-export async function applyToFilter(
+/** Finds the claims that match the filter and allow the action, reporting progress after each page. */
+export async function findMatching(
   admin: Admin,
-  job: FilterJob,
+  { tenant, filter, states, action }: Search,
   signal: AbortSignal,
-  progress: (tally: Tally, scanned: number) => void,
-): Promise<Tally> {
-  let tally = emptyTally;
-  let scanned = 0;
-  let pageToken = "";
+  progress: (matched: number, scanned: number) => void,
+): Promise<Target> {
+  const request = { tenant, ...toRequest(filter), states: [...states], action: bulkActions[action], ...completionFor(action) };
+  const batches: Batch[] = [];
+  let [count, scanned, pageToken] = [0, 0, ""];
   do {
-    const page = await admin.resolveClaims(
-      {
-        tenant: job.tenant,
-        ...toRequest(job.filter),
-        states: [...job.states],
-        action: bulkActions[job.action],
-        ...completionFor(job.action),
-        reason: job.reason,
-        dryRun: job.dryRun,
-        pageToken,
-      },
-      { signal },
-    );
-    tally = {
-      matched: tally.matched + page.matched,
-      changed: tally.changed + page.changed,
-      skipped: tally.skipped + page.movedOn,
-    };
+    const page = await admin.resolveClaims({ ...request, dryRun: true, pageToken }, { signal });
+    if (page.claims.length < page.matched) throw new Error("A server is of an earlier release. Try again after its upgrade.");
+    if (page.claims.length > 0) batches.push({ consumer: filter.consumer, claims: page.claims });
+    count += page.claims.length;
     scanned += page.scanned;
-    progress(tally, scanned);
+    progress(count, scanned);
     pageToken = page.nextPageToken;
-  } while (pageToken !== "");
-  return tally;
+  } while (pageToken !== "" && count < targetMax);
+  return { batches, count, more: pageToken !== "" };
 }
 
-interface SelectionJob {
+interface Job {
   readonly tenant: string;
-  readonly claims: readonly ClaimRecord[];
+  readonly target: Target;
   readonly action: BulkActionName;
   readonly reason: string;
 }
 
-/** Applies the action to each selected claim, skipping claims that changed after they were selected. */
-export async function applyToSelection(
+/**
+ * Applies the action to the target's claims, skipping those that have changed. It stops only between requests, so that
+ * the tally is exact unless there is an error.
+ */
+export async function applyToTarget(
   admin: Admin,
-  job: SelectionJob,
-  signal: AbortSignal,
+  { tenant, target, action, reason }: Job,
+  stop: AbortSignal,
   progress: (tally: Tally) => void,
-): Promise<Tally> {
-  let tally: Tally = { ...emptyTally, matched: job.claims.length };
-  for (const claim of job.claims) {
-    const request = {
-      tenant: job.tenant,
-      consumer: claim.consumer,
-      eventId: claim.eventId,
-      expectedFence: claim.fence,
-      expectedState: claim.state,
-      reason: job.reason,
-    };
-    try {
-      const resolution = job.action === "retry" ? Resolution.RETRY : Resolution.COMPLETE;
-      await (job.action === "forget"
-        ? admin.forgetClaim(request, { signal })
-        : admin.resolveClaim({ ...request, resolution, ...completionFor(job.action) }, { signal }));
-      tally = { ...tally, changed: tally.changed + 1 };
-    } catch (err) {
-      const { code } = ConnectError.from(err);
-      if (code !== Code.FailedPrecondition && code !== Code.Aborted && code !== Code.NotFound) throw err;
-      tally = { ...tally, skipped: tally.skipped + 1 };
-    }
+): Promise<{ readonly tally: Tally; readonly error: unknown }> {
+  const request = { tenant, reason, action: bulkActions[action], ...completionFor(action) };
+  let tally: Tally = { changed: 0, skipped: 0 };
+  for (const { consumer, claims } of target.batches) {
+    if (stop.aborted) break;
     progress(tally);
+    try {
+      const { changed, movedOn } = await admin.resolveClaims({ ...request, consumer, claims: [...claims] });
+      tally = { changed: tally.changed + changed, skipped: tally.skipped + movedOn };
+    } catch (error) {
+      return { tally, error };
+    }
   }
-  return tally;
+  return { tally, error: null };
 }

@@ -1,5 +1,6 @@
 import { Button, Group, Modal, Stack, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
+import { ignoreDoubleClick } from "./double-click";
 import { ErrorAlert } from "./ErrorAlert";
 
 interface ChangeFormProps {
@@ -50,7 +51,13 @@ export function ChangeForm({
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
             </Button>
-            <Button type="submit" color={color} loading={busy} disabled={!ready || reason.trim() === ""}>
+            <Button
+              type="submit"
+              color={color}
+              loading={busy}
+              disabled={!ready || reason.trim() === ""}
+              onClick={ignoreDoubleClick}
+            >
               {button}
             </Button>
           </Group>

@@ -4,7 +4,9 @@ import { Alert, Button, Group, Modal, Stack, Table, TagsInput, Text, Textarea, T
 import { notifications } from "@mantine/notifications";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
+import { Warnings } from "../components/change-warnings";
 import { lockWhileBusy } from "../components/ChangeForm";
+import { ignoreDoubleClick } from "../components/double-click";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Consequence, type Consumer } from "../gen/warifu/v1/admin_pb";
@@ -140,6 +142,7 @@ function Review({ consumer, changes, draft, labels, note, close, onRejected, onS
             value={reason}
             onChange={(e) => setReason(e.currentTarget.value)}
           />
+          <Warnings warnings={preview.data?.warnings ?? []} />
           {preview.data?.consequence !== undefined && <Impact impact={preview.data.consequence} />}
           {preview.error !== null && <ErrorAlert error={preview.error} />}
           {put.error !== null && <ErrorAlert error={put.error} />}
@@ -147,7 +150,7 @@ function Review({ consumer, changes, draft, labels, note, close, onRejected, onS
             <Button variant="default" onClick={close} disabled={busy}>
               Cancel
             </Button>
-            <Button type="submit" loading={busy} disabled={reason.trim() === ""}>
+            <Button type="submit" loading={busy} disabled={reason.trim() === ""} onClick={ignoreDoubleClick}>
               {previewed && preview.error === null ? "Save" : "Preview impact"}
             </Button>
           </Group>

@@ -1,8 +1,10 @@
-import { useMutation } from "@connectrpc/connect-query";
+import { createClient } from "@connectrpc/connect";
+import { useMutation, useTransport } from "@connectrpc/connect-query";
 import { Alert, Checkbox, Stack, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
 import { useAuth } from "../app/auth-context";
+import { useCheckedChange, Warnings } from "../components/change-warnings";
 import { ChangeForm } from "../components/ChangeForm";
 import { GroupService, type GroupBinding } from "../gen/warifu/v1/groups_pb";
 import { scopes } from "../keys/scopes";
@@ -15,23 +17,24 @@ interface DialogProps<Binding> {
 /** Binds a new group, or changes the scopes of `binding`. */
 export function BindGroup({ binding, close }: DialogProps<GroupBinding | undefined>): ReactNode {
   const { tenant } = useAuth();
-  const put = useMutation(GroupService.method.putGroupBinding, { onSuccess: close });
+  const groups = createClient(GroupService, useTransport());
   const changeId = useChangeId();
   const [group, setGroup] = useState(binding?.group ?? "");
   const [selected, setSelected] = useState(binding?.scopes ?? ["read"]);
-  const submit = (reason: string): void => {
-    const change = changeMetadata(reason, binding?.version ?? 0n, changeId([reason, group, selected]));
-    put.mutate({ tenant, group: group.trim(), scopes: selected, change });
-  };
+  const { warnings, form } = useCheckedChange(
+    [group, selected],
+    (reason, dryRun) => {
+      const change = changeMetadata(reason, binding?.version ?? 0n, changeId([reason, group, selected]), dryRun);
+      return groups.putGroupBinding({ tenant, group: group.trim(), scopes: selected, change });
+    },
+    close,
+  );
   return (
     <ChangeForm
       title={binding === undefined ? "Bind a group" : "Change a group’s scopes"}
-      button="Save"
-      error={put.error}
-      busy={put.isPending}
       ready={group.trim() !== "" && selected.length > 0}
-      submit={submit}
       close={close}
+      {...form}
     >
       <TextInput
         label="Group"
@@ -46,6 +49,7 @@ export function BindGroup({ binding, close }: DialogProps<GroupBinding | undefin
           {scopes.map((s) => !s.platform && <Checkbox key={s.scope} value={s.scope} label={`${s.scope}: ${s.description}`} />)}
         </Stack>
       </Checkbox.Group>
+      <Warnings warnings={warnings} />
     </ChangeForm>
   );
 }

@@ -37,7 +37,7 @@ export function KeysView(): ReactNode {
       title="API keys"
       intro={
         session.platform && tenant === ""
-          ? "Platform admin keys. Select a tenant to manage its keys."
+          ? "Keys that apply in every tenant. Select a tenant to manage its keys."
           : "Keys that can access this tenant. A key’s secret is shown only once, when it is created."
       }
       actions={
@@ -53,7 +53,7 @@ export function KeysView(): ReactNode {
           ))}
         </DataTable>
       </PagedList>
-      {open?.kind === "create" && <CreateKey close={close} />}
+      {open?.kind === "create" && <CreateKey key={tenant} close={close} />}
       {open?.kind === "rotate" && <RotateKey apiKey={open.key} close={close} />}
       {open?.kind === "revoke" && <RevokeKey apiKey={open.key} close={close} />}
     </Page>

@@ -1,53 +1,16 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { useMutation } from "@connectrpc/connect-query";
-import { Alert, Button, Checkbox, Code, CopyButton, Group, Modal, Select, Stack, Text, TextInput } from "@mantine/core";
+import { Alert, Checkbox, Select, Stack, Text, TextInput } from "@mantine/core";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
 import { ChangeForm } from "../components/ChangeForm";
+import { showSecret } from "../components/SecretDialog";
 import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type Key } from "../gen/warifu/v1/admin_pb";
 import { scopes } from "./scopes";
 
-/** Shows a new key's secret. Only the Done button closes it, because the secret cannot be retrieved again. */
-function SecretDialog({
-  secret,
-  note,
-  close,
-}: {
-  readonly secret: string;
-  readonly note: string;
-  readonly close: () => void;
-}): ReactNode {
-  return (
-    <Modal
-      opened
-      onClose={close}
-      title="New API key"
-      size="lg"
-      closeOnClickOutside={false}
-      closeOnEscape={false}
-      withCloseButton={false}
-    >
-      <Stack>
-        <Alert color="yellow" title="Copy the key now">
-          It is not stored and cannot be shown again. {note}
-        </Alert>
-        <Code block aria-label="Secret">
-          {secret}
-        </Code>
-        <Group justify="flex-end">
-          <CopyButton value={secret}>
-            {({ copied, copy }) => (
-              <Button variant="default" onClick={copy}>
-                {copied ? "Copied" : "Copy"}
-              </Button>
-            )}
-          </CopyButton>
-          <Button onClick={close}>Done</Button>
-        </Group>
-      </Stack>
-    </Modal>
-  );
+function showKey({ key, secret }: { readonly key?: Key | undefined; readonly secret: string }, advice = ""): void {
+  showSecret({ title: "New API key", advice, text: secret, fileName: `${key?.id ?? "warifu"}.key` });
 }
 
 const expiryOptions = [
@@ -59,17 +22,23 @@ const expiryOptions = [
 
 export function CreateKey({ close }: { readonly close: () => void }): ReactNode {
   const { tenant, session } = useAuth();
-  const create = useMutation(TenantAdminService.method.createKey);
+  const create = useMutation(TenantAdminService.method.createKey, {
+    onSuccess: (created) => {
+      showKey(created);
+      close();
+    },
+  });
   const changeId = useChangeId();
-  const [selected, setSelected] = useState<string[]>(["claim"]);
+  const isPlatformKey = session.platform && tenant === "";
+  const [allTenants, setAllTenants] = useState(false);
+  const [selected, setSelected] = useState<string[]>(isPlatformKey ? [] : ["claim"]);
   const [prefix, setPrefix] = useState("");
   const [note, setNote] = useState("");
   const [days, setDays] = useState("");
-  const isPlatformKey = session.platform && tenant === "";
-  if (create.data !== undefined) return <SecretDialog secret={create.data.secret} note="" close={close} />;
   const submit = (reason: string): void =>
     create.mutate({
       tenant,
+      allTenants,
       scopes: selected,
       consumerPrefix: prefix,
       note,
@@ -82,14 +51,22 @@ export function CreateKey({ close }: { readonly close: () => void }): ReactNode 
       button="Create"
       error={create.error}
       busy={create.isPending}
-      ready={selected.length > 0}
+      ready={selected.length > 0 && allTenants === isPlatformKey}
       submit={submit}
       close={close}
     >
+      {isPlatformKey && (
+        <Checkbox
+          label="Create a key for all tenants"
+          description="Its scopes apply in every tenant. For one tenant’s key, cancel and select that tenant first."
+          checked={allTenants}
+          onChange={(event) => setAllTenants(event.currentTarget.checked)}
+        />
+      )}
       <Checkbox.Group label="Scopes" value={selected} onChange={setSelected}>
         <Stack gap="xs" mt="xs">
           {scopes
-            .filter((s) => isPlatformKey || !s.platform)
+            .filter((s) => (isPlatformKey ? s.scope !== "claim" : !s.platform))
             .map((s) => (
               <Checkbox key={s.scope} value={s.scope} label={`${s.scope}: ${s.description}`} />
             ))}
@@ -125,13 +102,16 @@ const overlaps = [
 ];
 
 export function RotateKey({ apiKey: key, close }: { readonly apiKey: Key; readonly close: () => void }): ReactNode {
-  const { tenant } = useAuth();
-  const rotate = useMutation(TenantAdminService.method.rotateKey);
+  const { tenant, session } = useAuth();
   const changeId = useChangeId();
   const [overlap, setOverlap] = useState("86400");
   const overlapLabel = overlaps.find((o) => o.value === overlap)?.label ?? "";
-  if (rotate.data !== undefined)
-    return <SecretDialog secret={rotate.data.secret} note={`The old key ${overlapLabel}.`} close={close} />;
+  const rotate = useMutation(TenantAdminService.method.rotateKey, {
+    onSuccess: (created) => {
+      showKey(created, `The old key ${overlapLabel}.`);
+      close();
+    },
+  });
   const submit = (reason: string): void =>
     rotate.mutate({
       tenant,
@@ -151,6 +131,7 @@ export function RotateKey({ apiKey: key, close }: { readonly apiKey: Key; readon
     >
       <Text size="sm">
         This creates a key with the same permissions and the same lifetime, starting now. Deploy it before the old key expires.
+        {key.id === session.keyId && session.person === "" && " You are signed in with the old key, and will need the new one."}
       </Text>
       <Select
         label="The old key"

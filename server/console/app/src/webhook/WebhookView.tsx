@@ -13,7 +13,7 @@ import { formatTimestamp } from "../format/time";
 import { type Webhook, WebhookService, type WebhookStatus } from "../gen/warifu/v1/webhook_pb";
 import { DeleteWebhook, EditWebhook, ResumeWebhook, RotateSecret } from "./webhook-dialogs";
 
-/** A dialog keeps the webhook that it opened with, so that a refresh cannot change its version or hide its secret. */
+/** A dialog keeps the webhook that it opened with, so that a refresh cannot change its version. */
 type OpenDialog =
   | { readonly kind: "edit"; readonly webhook: Webhook | undefined }
   | { readonly kind: "rotate" | "resume" | "delete"; readonly webhook: Webhook };

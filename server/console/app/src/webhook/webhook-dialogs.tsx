@@ -1,45 +1,22 @@
-import { useMutation } from "@connectrpc/connect-query";
-import { Alert, Button, Checkbox, Code, CopyButton, Group, Modal, Stack, Text, TextInput } from "@mantine/core";
+import { createClient } from "@connectrpc/connect";
+import { useMutation, useTransport } from "@connectrpc/connect-query";
+import { Alert, Checkbox, Text, TextInput } from "@mantine/core";
+import { notifications } from "@mantine/notifications";
 import { useState, type ReactNode } from "react";
 import { changeMetadata, useChangeId } from "../api/change-metadata";
 import { useAuth } from "../app/auth-context";
-import { downloadFile } from "../app/download";
-import { ChangeForm, lockWhileBusy } from "../components/ChangeForm";
+import { useCheckedChange, Warnings } from "../components/change-warnings";
+import { ChangeForm } from "../components/ChangeForm";
+import { showSecret } from "../components/SecretDialog";
 import { type Webhook, WebhookService } from "../gen/warifu/v1/webhook_pb";
 
-/** Shows a new secret. Only the Done button closes it, because the secret cannot be retrieved again. */
-function SecretDialog({ secret, close }: { readonly secret: string; readonly close: () => void }): ReactNode {
-  return (
-    <Modal opened onClose={close} title="Signing secret" size="lg" {...lockWhileBusy(true)}>
-      <Stack>
-        {secret === "" ? (
-          <Alert color="red">The webhook was saved, but the response with its secret was lost. Rotate the secret.</Alert>
-        ) : (
-          <>
-            <Alert color="yellow" title="Give this secret to the receiver now">
-              It cannot be shown again.
-            </Alert>
-            <Code block aria-label="Secret">
-              {secret}
-            </Code>
-          </>
-        )}
-        <Group justify="flex-end">
-          <Button variant="default" disabled={secret === ""} onClick={() => downloadFile("webhook.secret", "text/plain", secret)}>
-            Download
-          </Button>
-          <CopyButton value={secret}>
-            {({ copied, copy }) => (
-              <Button variant="default" disabled={secret === ""} onClick={copy}>
-                {copied ? "Copied" : "Copy"}
-              </Button>
-            )}
-          </CopyButton>
-          <Button onClick={close}>Done</Button>
-        </Group>
-      </Stack>
-    </Modal>
-  );
+function showSigningSecret(text: string): void {
+  if (text !== "") {
+    showSecret({ title: "Signing secret", advice: "Give it to the receiver.", text, fileName: "webhook.secret" });
+    return;
+  }
+  const message = "The webhook was saved, but the response with its secret was lost. Rotate the secret.";
+  notifications.show({ color: "red", autoClose: false, message });
 }
 
 interface DialogProps<W> {
@@ -49,17 +26,23 @@ interface DialogProps<W> {
 
 export function EditWebhook({ webhook, close }: DialogProps<Webhook | undefined>): ReactNode {
   const { tenant } = useAuth();
-  const put = useMutation(WebhookService.method.putWebhook, { onSuccess: () => webhook !== undefined && close() });
+  const webhooks = createClient(WebhookService, useTransport());
   const changeId = useChangeId();
   const [url, setUrl] = useState(webhook?.url ?? "");
   const [omitEventIds, setOmit] = useState(webhook?.omitEventIds ?? false);
-  if (put.data !== undefined && webhook === undefined) return <SecretDialog secret={put.data.secret} close={close} />;
-  const submit = (reason: string): void => {
-    const change = changeMetadata(reason, webhook?.version ?? 0n, changeId([reason, url, omitEventIds]));
-    put.mutate({ tenant, url: url.trim(), omitEventIds, change });
-  };
+  const { warnings, form } = useCheckedChange(
+    [url, omitEventIds],
+    (reason, dryRun) => {
+      const change = changeMetadata(reason, webhook?.version ?? 0n, changeId([reason, url, omitEventIds]), dryRun);
+      return webhooks.putWebhook({ tenant, url: url.trim(), omitEventIds, change });
+    },
+    ({ secret }) => {
+      if (webhook === undefined) showSigningSecret(secret);
+      close();
+    },
+  );
   return (
-    <ChangeForm title="Webhook" button="Save" error={put.error} busy={put.isPending} ready={url !== ""} submit={submit} close={close}>
+    <ChangeForm title="Webhook" ready={url !== ""} close={close} {...form}>
       <TextInput
         label="URL"
         description="An https URL with a public address, or a host that the operator allows."
@@ -73,15 +56,20 @@ export function EditWebhook({ webhook, close }: DialogProps<Webhook | undefined>
         checked={omitEventIds}
         onChange={(event) => setOmit(event.currentTarget.checked)}
       />
+      <Warnings warnings={warnings} />
     </ChangeForm>
   );
 }
 
 export function RotateSecret({ webhook, close }: DialogProps<Webhook>): ReactNode {
   const { tenant } = useAuth();
-  const put = useMutation(WebhookService.method.putWebhook);
+  const put = useMutation(WebhookService.method.putWebhook, {
+    onSuccess: ({ secret }) => {
+      showSigningSecret(secret);
+      close();
+    },
+  });
   const changeId = useChangeId();
-  if (put.data !== undefined) return <SecretDialog secret={put.data.secret} close={close} />;
   const { url, omitEventIds, version } = webhook;
   const submit = (reason: string): void =>
     put.mutate({ tenant, url, omitEventIds, rotateSecret: true, change: changeMetadata(reason, version, changeId(reason)) });
