@@ -14,6 +14,6 @@ func TestApplyUpdatesAWebhookThatIsEncryptedAtRest(t *testing.T) {
 	s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
 	// The first file creates the webhook, and the second changes its URL.
 	for _, path := range []string{"first", "second"} {
-		s.apply("tenants: [{name: shop, webhook: {url: 'http://127.0.0.1:1/"+path+"'}}]", "--keys", s.path("keys")).Want(t, exit.OK, "applied", "")
+		s.apply("tenants: [{name: shop, webhook: {url: 'http://127.0.0.1:1/"+path+"'}}]", "--keys", s.path("keys"), "--yes").Want(t, exit.OK, "applied", "")
 	}
 }

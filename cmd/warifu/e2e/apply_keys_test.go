@@ -35,9 +35,9 @@ func (s *applyFixture) apply(text string, more ...string) clitest.Outcome {
 }
 
 // applyAndSaveKeys applies a file, and checks that new secrets are in private files and not printed.
-func (s *applyFixture) applyAndSaveKeys(text string) {
+func (s *applyFixture) applyAndSaveKeys(text string, more ...string) {
 	s.t.Helper()
-	got := s.apply(text, "--keys", s.path("keys"), "-o", "json")
+	got := s.apply(text, append(more, "--keys", s.path("keys"), "-o", "json")...)
 	var steps []applyStep
 	if err := json.Unmarshal([]byte(got.Stdout), &steps); err != nil || strings.Contains(got.Stdout+got.Stderr, "wf_") {
 		s.t.Fatalf("apply = %+v (JSON error %v), want JSON steps and no secret in the output", got, err)
@@ -79,7 +79,7 @@ func TestApplyRevokesStaleKeysOnlyWithAConfirmedPrune(t *testing.T) {
 	t.Parallel()
 	s := newApplyFixture(t)
 	old, changedPrefix := s.created["workers"], strings.Replace(clitest.KeyedTenant, "orders", "mails", 1)
-	s.applyAndSaveKeys(changedPrefix)
+	s.applyAndSaveKeys(changedPrefix, "--yes")
 	s.apply(changedPrefix).Want(t, exit.OK, "no change", old.KeyID+") does not match the file and is still active")
 	if got := s.apply(changedPrefix, "--prune"); got.Code == exit.OK || !s.canClaim(old.File, "orders") {
 		t.Fatalf("--prune without --yes = %+v, want a failure that leaves the old key working", got)
