@@ -15,6 +15,7 @@ import {
 } from "../src/gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, OnLeaseLoss, Outcome, State } from "../src/gen/warifu/v1/claim_pb";
 import { ErrorInfoSchema, Reason } from "../src/gen/warifu/v1/error_pb";
+import { SecretDialog } from "../src/components/SecretDialog";
 import { KeysView } from "../src/keys/KeysView";
 import { OverviewService } from "../src/gen/warifu/v1/overview_pb";
 import { ServersPanel } from "../src/platform/ServersPanel";
@@ -121,7 +122,7 @@ describe("the claim drawer", () => {
 
 test("a key rotation reuses its change ID on retry, and shows the secret once", async () => {
   const sent: RotateKeyRequest[] = [];
-  renderWithServer(<KeysView />, (router) => {
+  renderWithServer(<><KeysView /><SecretDialog /></>, (router) => {
     router.rpc(TenantAdminService.method.listKeys, () => ({ keys: [{ id: "old-key", scopes: ["claim"], version: 3n }] }));
     router.rpc(TenantAdminService.method.rotateKey, (request) => {
       sent.push(request);

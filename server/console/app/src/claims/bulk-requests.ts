@@ -52,7 +52,9 @@ export interface Target {
 export function selectionTarget(selected: readonly ClaimRecord[]): Target {
   const batches: Batch[] = [];
   for (const consumer of new Set(selected.map((c) => c.consumer))) {
-    const claims = selected.filter((c) => c.consumer === consumer).map(({ eventId, fence, state }) => ({ eventId, fence, state }));
+    const claims = selected
+      .filter((c) => c.consumer === consumer)
+      .map(({ eventId, fence, state }) => ({ eventId, fence, state }));
     for (let i = 0; i < claims.length; i += batchMax) batches.push({ consumer, claims: claims.slice(i, i + batchMax) });
   }
   return { batches, count: selected.length, more: false };
