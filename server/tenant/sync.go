@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -68,8 +67,6 @@ type SyncConfig struct {
 	// restore, OnChange is called twice with Full set, first with no rows. Calls are sequential and
 	// block the cache update. OnChange must not modify its argument.
 	OnChange func(*registry.Changes)
-	// List, if set, keeps a lost alias from being written back once its name has records.
-	List func(context.Context, storage.List) (storage.Page, error)
 	// Logger receives invalid rows and failed Loads. It may be nil.
 	Logger *slog.Logger
 	// Clock must be monotonic.

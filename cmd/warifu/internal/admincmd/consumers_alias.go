@@ -50,8 +50,8 @@ func newConsumersRemoveAlias(sys *system.System) *cobra.Command {
 	var c tenantAdminCommand
 	cmd := &cobra.Command{
 		Use: "remove-alias NAME", Short: "Remove a name that 'rename' added", Args: cobra.ExactArgs(1),
-		Long: `Removes an alias. Stop every worker that uses it first: such a worker would become a
-separate consumer, and run completed events again.`,
+		Long: `Removes an alias. Claims under that name are then rejected, until it is added again or
+declared as a separate consumer. Running attempts can still finish.`,
 		Example: `  warifu consumers remove-alias stock --reason "the rename was reverted"`,
 	}
 	c.bind(sys, cmd)

@@ -90,7 +90,6 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 func (d *daemon) openSyncer(comps *components, store *stores.Store, configured *tenant.Table) (err error) {
 	comps.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
 		Registry: store.Registry, Directory: comps.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
-		List: store.Store.List,
 		OnChange: func(c *registry.Changes) {
 			if comps.ring != nil {
 				comps.ring.Update(*c)

@@ -12,11 +12,6 @@ const known: Readonly<Record<string, Kind>> = {
     description: "Redeliveries arrive after the redelivery window, so claims may expire too early.",
     color: "orange",
   },
-  alias_hides_records: {
-    label: "Hidden records",
-    description: "A worker used this name while it became an alias. Keep the alias, and check that worker's events for repeats.",
-    color: "red",
-  },
   "reconcile.ran_twice": { label: "Ran twice", description: "An unprotected run and another run both took effect.", color: "red" },
   "reconcile.conflict": {
     label: "Conflict",
