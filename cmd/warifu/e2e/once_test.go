@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"strconv"
 	"strings"
@@ -77,19 +78,51 @@ func TestOnceRunsOnceAndReplaysOutputAndExitCode(t *testing.T) {
 	}
 }
 
-func TestOnceTruncatesLargeOutputAndReportsItOnReplay(t *testing.T) {
+// The caller must be able to tell from the exit code alone, and a pipe's reader must get no part.
+func TestOnceNeverReplaysAPartOfTheOutput(t *testing.T) {
 	t.Parallel()
-	f, _ := newTenantWorkDir(t)
-	const bytes, captureBytesMax = 300_000, 90 << 10
-	script := "dd if=/dev/zero bs=1000 count=300 2> /dev/null; exit 4"
-	if first := f.once("e", nil, script); first.Code != 4 || len(first.Stdout) != bytes || first.Stderr != "" {
-		t.Fatalf("first run: code %d, %d bytes, stderr %q; want code 4, all output and no warning", first.Code, len(first.Stdout), first.Stderr)
+	const limit = 90 << 10
+	for _, c := range []struct {
+		name                                string
+		stdout, stderr, code, codeOfReplays int
+	}{
+		{"BothStreamsAtTheLimit", limit, limit, 0, 0},
+		{"LongStderr", limit, limit + 1, 0, 0},
+		{"OneByteOver", limit + 1, 0, 0, exit.OnceSucceededNoOutput},
+		{"LongFailure", 300_000, 0, 4, exit.OnceFailedNoOutput},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			f, _ := newTenantWorkDir(t)
+			script := fmt.Sprintf("head -c %d /dev/urandom; head -c %d /dev/urandom >&2; exit %d", c.stdout, c.stderr, c.code)
+			first := f.once("e", nil, script)
+			if first.Code != c.code || len(first.Stdout) != c.stdout || len(first.Stderr) != c.stderr {
+				t.Fatalf("first run: code %d, %d and %d bytes; want %+v", first.Code, len(first.Stdout), len(first.Stderr), c)
+			}
+			want := ""
+			if c.codeOfReplays == c.code {
+				want = first.Stdout
+			}
+			const again = "./warifu once --consumer c --event-id e -- sh -c 'echo ran >> ran'"
+			for _, command := range []string{again, "trap 'cat file' EXIT; " + again + " > file"} {
+				if got := f.sh(command); got.Code != c.codeOfReplays || got.Stdout != want {
+					t.Errorf("%s: code %d and %d bytes, want %d and %d", command, got.Code, len(got.Stdout), c.codeOfReplays, len(want))
+				}
+			}
+			if got := f.sh(again + " > /dev/null"); got.Code != c.code {
+				t.Errorf("with stdout discarded: code %d, want the command's %d", got.Code, c.code)
+			}
+			f.wantRuns(1)
+		})
 	}
-	again := f.once("e", nil, script)
-	again.Want(t, 4, "", strconv.Itoa(bytes-captureBytesMax)+" bytes of its output were not stored")
-	if len(again.Stdout) != captureBytesMax {
-		t.Fatalf("replayed %d bytes, want %d", len(again.Stdout), captureBytesMax)
-	}
+}
+
+func TestOnceReportsAnOutputThatExceededTheConsumersLimit(t *testing.T) {
+	t.Parallel()
+	f, _ := newDevWorkDir(t)
+	f.spawn("consumers", "put", "c", "--result-bytes-max", "100", "--yes", "--reason", "test").Want(t, 0, "", "")
+	f.once("e", nil, "seq 100").Want(t, 0, "100", "")
+	f.once("e", nil, "seq 100").Want(t, exit.OnceSucceededNoOutput, "", "TOO_LARGE")
 	f.wantRuns(1)
 }
 
@@ -238,7 +271,7 @@ func TestOnceSkipsAnEventThatAnOperatorResolved(t *testing.T) {
 	f, server := newDevWorkDir(t)
 	f.spawn("consumers", "put", "c", "--on-lease-loss", "HOLD", "--reason", "test").Want(t, 0, "HOLD", "")
 	// Under HOLD, the expired lease leaves the event in doubt until an operator gives it an outcome.
-	for outcome, code := range map[string]int{"SUCCEEDED": 0, "REJECTED": exit.OnceRefused} {
+	for outcome, code := range map[string]int{"SUCCEEDED": exit.OnceSucceededNoOutput, "REJECTED": exit.OnceRefused} {
 		crashed := claimRequest("c", outcome, 1)
 		crashed["lease"] = "1s"
 		server.call("Claim", crashed)

@@ -26,13 +26,15 @@ const (
 	Store        = 70 // EX_SOFTWARE: a disk error stopped the server
 
 	// Codes of `warifu once`, which otherwise exits with its command's code.
-	OnceRefused       = 65  // EX_DATAERR: not run because of MISMATCH, IN_DOUBT or TOO_OLD
-	OnceUnrecorded    = 74  // EX_IOERR: the command ran, but its outcome was not recorded
-	OnceLater         = 75  // EX_TEMPFAIL: not run, or the command requested a retry
-	OnceBroken        = 125 // `once` itself failed before running the command, as in env(1)
-	OnceNotExecutable = 126
-	OnceNotFound      = 127
-	Signalled         = 128 // plus the signal number
+	OnceRefused           = 65  // EX_DATAERR: not run because of MISMATCH, IN_DOUBT or TOO_OLD
+	OnceSucceededNoOutput = 66  // EX_NOINPUT: the event succeeded earlier, and its stdout cannot be replayed
+	OnceFailedNoOutput    = 67  // likewise, but it failed
+	OnceUnrecorded        = 74  // EX_IOERR: the command ran, but its outcome was not recorded
+	OnceLater             = 75  // EX_TEMPFAIL: not run, or the command requested a retry
+	OnceBroken            = 125 // `once` itself failed before running the command, as in env(1)
+	OnceNotExecutable     = 126
+	OnceNotFound          = 127
+	Signalled             = 128 // plus the signal number
 )
 
 // Help is the text of `warifu help exit-codes`.
@@ -57,6 +59,9 @@ replayed it, or with one of these:
 
   65     not run: the decision was MISMATCH, IN_DOUBT or TOO_OLD, which an
          operator must investigate
+  66     the event has already succeeded, but its stdout cannot be replayed in
+         full, so none is printed. Do not run the command again
+  67     as 66, but the event has already failed
   74     the command ran, but its outcome was not recorded, because the lease
          was lost or the server was unavailable. The effect may have happened.
          Also used if the outcome was recorded, but stdout could not be written.

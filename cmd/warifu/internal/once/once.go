@@ -83,8 +83,17 @@ then overlap with the next attempt. On other systems the command also keeps
 running, warifu cannot find processes that leave the command's process group, and
 on a terminal only the terminal's own signals reach descendants.
 
-Output is streamed, and up to 90 KiB of each stream is stored. If the command
-succeeds but stdout cannot be written, warifu stores the result and exits with 74.
+Output is streamed, and up to 90 KiB of each stream is stored. A replay prints all
+of stdout or none of it. It prints none if stdout was longer, if the result was
+not stored or cannot be read, or if an operator resolved the event. It then exits
+with 66 if the event succeeded, and with 67 if it failed. Do not run the command
+again after either. If stdout goes to /dev/null, warifu exits with the command's
+code instead. A longer stderr is cut and ends with a notice, so send logs there.
+
+Have the command write a large output to a file itself. With '> FILE', the shell
+empties the file before every call, also before one that cannot refill it.
+
+If stdout cannot be written, warifu still stores the result, and exits with 74.
 'warifu exit-codes' lists the exit codes.`,
 		Example: `  warifu once --consumer reports --event-id 2027-01-31 -- ./send-report.sh
   warifu once --consumer imports --event-id "$FILE" --lease 1h --retry-exit any -- ./import.sh "$FILE"`,

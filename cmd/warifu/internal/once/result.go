@@ -21,7 +21,7 @@ import (
 const onceContentType = "application/vnd.warifu.once+json"
 
 // exitCodeName is the key of the exit code in a completion's metadata, which is stored even if the
-// command's output is not.
+// command's output is too large.
 const exitCodeName = "exit-code"
 
 // onceResult is the stored output of a command. Bytes are base64 in JSON.
@@ -185,29 +185,22 @@ func (e retryRequestedError) finish(err error) error {
 
 // exitWithStored returns the stored exit code, and replays the output unless ranNow is set.
 func (o *once) exitWithStored(stored warifu.Stored, ranNow bool) error {
-	recorded, hasCode := stored.Metadata[exitCodeName]
-	if !hasCode && stored.ContentType != onceContentType && stored.Outcome == warifu.Succeeded {
-		output.Row(o.sys.Stderr, "warifu once: an operator or another client has completed the event, so there is no output to replay")
-		return nil
-	}
-	code, err := strconv.Atoi(recorded)
-	if err != nil || code < 0 || code > 255 || stored.ContentType != onceContentType {
-		return exit.With(exit.OnceRefused, fmt.Errorf("not run: the event was completed by a client other than 'warifu once' (%s, content type %s)",
-			stored.Outcome, output.OrDash(output.Plain(stored.ContentType))))
+	r, err := replayOf(&stored)
+	if err != nil {
+		return exit.With(exit.OnceRefused, err)
 	}
 	if !ranNow {
-		if err := o.replay(stored); err != nil {
-			return err
-		}
-		o.announceReplay()
+		o.outputErr = r.print(o.sys.Stdout, o.sys.Stderr)
 	}
 	switch {
-	case code != 0:
-		return exit.With(code, nil)
 	case o.outputErr != nil:
-		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the result is stored, and the next call replays it; print the output: %w", o.outputErr))
+		return exit.With(exit.OnceUnrecorded, fmt.Errorf("the command exited with code %d and will not run again, but its output is incomplete: %w", r.code, o.outputErr))
+	case ranNow:
+		return commandExit(r.code)
+	case r.missing == "":
+		o.announceReplay()
 	}
-	return nil
+	return r.exit(isNullDevice(o.sys.Stdout))
 }
 
 // announceReplay tells the user that the output was replayed, and how to run the command again. It
@@ -225,24 +218,4 @@ func (o *once) announceReplay() {
 	forget += " -- " + output.ShellWord(output.Plain(o.event.Consumer)) + " " + output.ShellWord(output.Plain(o.event.ID))
 	output.Row(o.sys.Stderr, "warifu once: replayed the stored result; the command did not run. To run it again, use a new --event-id or run:")
 	output.Row(o.sys.Stderr, forget)
-}
-
-func (o *once) replay(stored warifu.Stored) error {
-	if stored.Omitted != warifu.NotOmitted {
-		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is already completed; its output was not stored (%s)", stored.Omitted))
-		return nil
-	}
-	var r onceResult
-	if err := json.Unmarshal(stored.Body, &r); err != nil {
-		return exit.With(exit.OnceBroken, fmt.Errorf("read the stored output: %w", err))
-	}
-	_, errOut := o.sys.Stdout.Write(r.Stdout)
-	_, errErr := o.sys.Stderr.Write(r.Stderr)
-	if cut := r.StdoutCut + r.StderrCut; cut > 0 {
-		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: the event is already completed; %d bytes of its output were not stored", cut))
-	}
-	if err := errors.Join(errOut, errErr); err != nil {
-		return exit.With(exit.OnceBroken, fmt.Errorf("print the stored output: %w", err))
-	}
-	return nil
 }
