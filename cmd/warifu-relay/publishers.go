@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/redis/go-redis/v9"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/warifu/warifu/cmd/internal/appdb"
@@ -23,7 +22,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/brokers/jetstream"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/brokers/rabbitmq"
-	"github.com/warifu/warifu/sdk/go/brokers/redisstream"
 	"github.com/warifu/warifu/sdk/go/brokers/sqs"
 	"github.com/warifu/warifu/sdk/go/outbox"
 )
@@ -150,17 +148,6 @@ func newRabbitMQ(u brokerURL) (*publisher, error) {
 	}
 	p := rabbitmq.NewPublisher(rabbitmq.URL(u.String()), exchange)
 	return &publisher{p, p.Close}, nil
-}
-
-func newRedis(u brokerURL) (*publisher, error) {
-	producerID := u.take("producer_id")
-	options, err := redis.ParseURL(u.String())
-	if err != nil {
-		return nil, appdb.ErrInvalid
-	}
-	options.ContextTimeoutEnabled = true // otherwise the client ignores the publish timeout
-	client := redis.NewClient(options)
-	return &publisher{redisstream.NewPublisher(client, producerID), func() { _ = client.Close() }}, nil
 }
 
 func newSQS(ctx context.Context, u brokerURL) (*publisher, error) {

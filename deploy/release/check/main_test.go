@@ -54,7 +54,7 @@ func startRedis(t *testing.T) (address string, cli func(args ...string) string) 
 	t.Helper()
 	port := subprocess.MustFreePort(t)
 	address = net.JoinHostPort("127.0.0.1", port)
-	server := subprocess.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "", "--dir", t.TempDir())
+	server := subprocess.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "", "--appendonly", "yes", "--appendfsync", "always", "--dir", t.TempDir())
 	subprocess.MustStart(t, server).MustAwaitTCP(t, address)
 	return address, func(args ...string) string {
 		return shell{}.run(t, "redis-cli", append([]string{"-e", "-p", port}, args...)...)

@@ -51,6 +51,8 @@ func (q *queue) relayURL() string {
 		return "kafka://" + q.URL + "," + q.URL
 	case "amqp10":
 		return strings.Replace(q.URL, "amqp://", "amqp10://guest:guest@", 1)
+	case "redis": // the shared server does not sync every write
+		return q.URL + "?durability=unchecked"
 	case "sqs":
 		return "sqs+" + q.URL + "/" + path.Base(path.Dir(q.Name)) + "?region=us-east-1"
 	}
