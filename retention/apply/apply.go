@@ -34,6 +34,8 @@ type Target struct {
 	Consumer string
 	// Retention must be at least Window.
 	Window, Retention time.Duration
+	// ExtendOnly skips the records whose retention is already as long.
+	ExtendOnly bool
 }
 
 const (
@@ -134,6 +136,9 @@ func (t *Target) page(ctx context.Context, s Store, cursor []byte) (storage.Page
 
 // updated returns rec with the policy applied, and whether that changes it.
 func (t *Target) updated(rec *claim.Record, now claim.Time) (claim.Record, bool) {
+	if t.ExtendOnly && rec.Policy.Retention >= t.Retention {
+		return *rec, false
+	}
 	s := claim.NewRetain(rec, t.Window, t.Retention)
 	return s.Apply(rec, now, 0)
 }

@@ -17,9 +17,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// retentionService serves warifu.v1.RetentionService. Changing a consumer's retention affects only
-// new records. This service previews and controls the background job that applies it to existing
-// ones.
+// retentionService serves warifu.v1.RetentionService. It previews and controls the background job
+// that applies a consumer's changed retention to existing records.
 type retentionService struct{ *Admin }
 
 const (
@@ -95,7 +94,7 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 		return nil, errNoConsumer
 	}
 	row := *declared
-	job := retainJob(actor.changeID(m), &row)
+	job := retainJob(actor.changeID(m), &row, false)
 	res := &warifuv1.ApplyRetentionResponse{Job: retainMessage(&job), Consequence: s.consequence(ctx, actor.tenant, row.Name, retainNotes(&row))}
 	if m.GetChange().GetDryRun() {
 		if err := checkVersion(m.GetChange(), row.Version); err != nil {
@@ -105,19 +104,23 @@ func (s *retentionService) ApplyRetention(ctx context.Context, m *warifuv1.Apply
 		res.Effect = effectMessage(&effect)
 		return res, err
 	}
+	jobs := []registry.Write[registry.Job]{registry.Put(job)}
 	switch existing, err := s.retainJobOf(ctx, actor.tenantID(), row.Name, registry.JobPending, registry.JobRunning); {
 	case err != nil:
 		return nil, readFault(err)
 	case existing != nil && existing.ID == job.ID: // a retry of an applied change
 		res.Job = retainMessage(existing)
 		return res, nil
+	case existing != nil && isExtension(existing): // the new job does its work too
+		existing.State, existing.Cursor = registry.JobCancelled, nil
+		jobs = append(jobs, registry.Put(*existing))
 	case existing != nil:
 		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION,
 			fmt.Sprintf("job %s is already applying retention to this consumer; wait for it or cancel it first", existing.ID))
 	}
 	row.Version = m.GetChange().GetExpectedVersion()
 	err = s.apply(ctx, registry.Change{
-		ID: job.ID, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: []registry.Write[registry.Job]{registry.Put(job)},
+		ID: job.ID, Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: jobs,
 		Audit: []registry.AuditEntry{actor.auditEntry(retainKind, row.Name, m.GetChange(), nil, retainMessage(&job))},
 	})
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/warifu/warifu/retention/apply"
@@ -45,6 +46,8 @@ type retainParams struct {
 	Retention time.Duration `json:"retention_ns"`
 	Changed   int64         `json:"changed,omitempty"`
 	Paused    bool          `json:"paused,omitempty"`
+	// ExtendOnly marks a job that a policy change started. Nobody has confirmed a shorter expiry.
+	ExtendOnly bool `json:"extend_only,omitempty"`
 }
 
 func retainParamsOf(j *registry.Job) (p retainParams, err error) {
@@ -105,7 +108,9 @@ func publicErrorText(err error) string {
 
 // run processes records until the job finishes or retainTurn has passed.
 func (r *retentionRun) run(ctx context.Context) (more bool, err error) {
-	target := apply.Target{Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention}
+	target := apply.Target{
+		Tenant: r.job.Tenant, Consumer: r.params.Consumer, Window: r.params.Window, Retention: r.params.Retention, ExtendOnly: r.params.ExtendOnly,
+	}
 	for {
 		step, err := target.Apply(ctx, r.cfg.Records, r.job.Cursor, r.checkCurrent)
 		r.params.Changed += step.Changed
@@ -184,6 +189,9 @@ func (r *retentionRun) checkPolicyCurrent(ctx context.Context) error {
 	case c == nil:
 		return &outdatedError{registry.JobFailed, "the consumer is no longer declared"}
 	case effectiveWindow(c) != r.params.Window || tenant.EffectiveRetention(c) != r.params.Retention:
+		if r.params.ExtendOnly { // the change has started another job, if one is needed
+			return &outdatedError{registry.JobCancelled, "the policy changed after the job started"}
+		}
 		return &outdatedError{registry.JobFailed, "the policy changed after the job started; start a new job"}
 	}
 	return nil
@@ -246,10 +254,33 @@ func (r *retentionRun) finish(ctx context.Context, s registry.JobState, reason s
 
 // retainJob builds a retention job. Its ID is the request's change ID, which stays the same on a
 // retry, so a retried request cannot add a second job.
-func retainJob(id registry.ID, c *registry.Consumer) registry.Job {
+func retainJob(id registry.ID, c *registry.Consumer, extendOnly bool) registry.Job {
 	j := registry.Job{ID: id, Tenant: c.Tenant, Kind: retainKind, State: registry.JobPending}
-	(&retainParams{Consumer: c.Name, Window: effectiveWindow(c), Retention: tenant.EffectiveRetention(c)}).encodeInto(&j)
+	(&retainParams{Consumer: c.Name, Window: effectiveWindow(c), Retention: tenant.EffectiveRetention(c), ExtendOnly: extendOnly}).encodeInto(&j)
 	return j
+}
+
+// extensionJobs returns the job to store with a policy change, if records may have a shorter
+// retention than row. They would expire within the new window, and their events would run again.
+// Any change of the window or retention stops an earlier job, so not only an increase needs one.
+func (a *Admin) extensionJobs(ctx context.Context, before, row *registry.Consumer) []registry.Write[registry.Job] {
+	retention := tenant.EffectiveRetention(row)
+	unchanged := before != nil && !before.Retired && effectiveWindow(before) == effectiveWindow(row) && tenant.EffectiveRetention(before) == retention
+	if unchanged || !slices.ContainsFunc(row.Raises, func(r registry.Raise) bool { return r.From < retention }) {
+		return nil
+	}
+	if before == nil { // most new consumers have no records, and a team file can declare thousands
+		page, err := a.cfg.Records.List(ctx, storage.List{Tenant: row.Tenant, Consumer: row.Name, Limit: 1})
+		if err == nil && len(page.Records) == 0 && page.Cursor == nil {
+			return nil
+		}
+	}
+	return []registry.Write[registry.Job]{registry.Put(retainJob(registry.NewID(), row, true))}
+}
+
+func isExtension(j *registry.Job) bool {
+	p, err := retainParamsOf(j)
+	return err == nil && p.ExtendOnly
 }
 
 // retainJobOf returns a consumer's newest retention job in one of the states, or nil.

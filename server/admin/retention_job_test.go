@@ -91,7 +91,7 @@ func newRetentionFixture(t *testing.T) *retentionFixture {
 	c := registry.Consumer{Tenant: 4, Name: "orders", Window: time.Hour, Retention: 5 * time.Hour}
 	w.change(registry.Change{
 		Tenants:   []registry.Write[registry.Tenant]{registry.Put(registry.Tenant{ID: 4, Name: "acme", State: registry.TenantActive})},
-		Consumers: []registry.Write[registry.Consumer]{registry.Put(c)}, Jobs: []registry.Write[registry.Job]{registry.Put(retainJob(w.job, &c))},
+		Consumers: []registry.Write[registry.Consumer]{registry.Put(c)}, Jobs: []registry.Write[registry.Job]{registry.Put(retainJob(w.job, &c, false))},
 	})
 	w.clock.Advance(retainDelay)
 	return w

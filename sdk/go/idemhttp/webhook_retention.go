@@ -18,9 +18,8 @@ const retentionCheckInterval = time.Hour
 // That check starts with the first verified delivery, and repeats at most hourly. It never delays
 // or rejects a delivery. A [Transactional] backend is checked only if its Retention is set.
 //
-// The fix applies to new records. To extend existing ones, run "warifu consumers apply-retention".
-// If the server's configuration file defines the tenant, set redelivery_window and retention there
-// instead.
+// The fix also extends existing records. If the server's configuration file defines the tenant, set
+// redelivery_window and retention there instead. That affects only new records.
 func (w *Webhook) CheckRetention(p warifu.Policy) error {
 	if p.Retention <= 0 || p.Retention >= w.window {
 		return nil

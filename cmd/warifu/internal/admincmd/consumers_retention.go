@@ -32,11 +32,12 @@ func newConsumersApplyRetention(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "apply-retention NAME", Short: "Apply a consumer's current redelivery window and retention to existing records", Args: cobra.ExactArgs(1),
 		ValidArgsFunction: c.client.CompleteFirst(c.client.CompleteConsumers),
-		Long: `A policy change affects only new records. This command applies the consumer's current
-redelivery window and retention to existing records too. They keep the rest of the
-policy that they were granted under. The command first counts the affected records,
-and asks for confirmation if any would expire sooner. The count reads all of the
-consumer's records. --no-count skips it, and the command then always asks.
+		Long: `A longer retention reaches existing records by itself, through a job that this command
+can show and pause. Other changes affect only new records. This command applies the
+current redelivery window and retention to all existing records. They keep the rest
+of the policy that they were granted under. The command first counts the affected
+records, and asks for confirmation if any would expire sooner. The count reads all of
+the consumer's records. --no-count skips it, and the command then always asks.
 
 The server does the work in a background job, one at a time for each consumer.
 Cancelling a job does not undo its changes. With --wait, the exit code is 1 if the
