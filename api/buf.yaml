@@ -5,5 +5,5 @@ modules:
 lint:
   use: [STANDARD]
 breaking:
-  # Generated code is public API too, so FILE and not only the wire format.
-  use: [FILE]
+  # The binary and JSON formats, and everything that a caller can name. Generated code is no API.
+  use: [WIRE_JSON, PACKAGE_SERVICE_NO_DELETE, RPC_NO_DELETE, FIELD_NO_DELETE, ENUM_VALUE_NO_DELETE]

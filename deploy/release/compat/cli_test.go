@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 func TestReleasedCommandsAndFlagsStillExist(t *testing.T) {
 	t.Parallel()
 	var commands, flags int
+	var breaks []string
 	for queue := [][]string{nil}; len(queue) > 0; queue = queue[1:] {
 		path := queue[0]
 		name := strings.Join(slices.Concat([]string{"warifu"}, path), " ")
@@ -19,24 +21,15 @@ func TestReleasedCommandsAndFlagsStillExist(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// For an unknown subcommand, cobra fails or prints the help of its parent.
 		now, err := readHelp(t.TempDir(), current.binary, path)
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
+		if err != nil || len(old.names) > 0 && !slices.Contains(now.names, old.names[0]) {
+			t.Logf("%s: names %q, error %v", name, now.names, err)
+			breaks = append(breaks, name+" was removed")
 			continue
 		}
-		// For an unknown subcommand, cobra prints the help of its parent.
-		for _, alias := range old.names {
-			if !slices.Contains(now.names, alias) {
-				t.Errorf("%s: command or alias %q was removed", name, alias)
-			}
-		}
-		for long, want := range old.flags {
-			switch got, ok := now.flags[long]; {
-			case !ok:
-				t.Errorf("%s: flag %s was removed", name, long)
-			case got.needsValue != want.needsValue || want.short != "" && got.short != want.short:
-				t.Errorf("%s: flag %s changed from %+v to %+v", name, long, want, got)
-			}
+		for _, change := range old.changesIn(now) {
+			breaks = append(breaks, name+": "+change)
 		}
 		for _, sub := range old.subcommands {
 			queue = append(queue, slices.Concat(path, []string{sub}))
@@ -47,6 +40,7 @@ func TestReleasedCommandsAndFlagsStillExist(t *testing.T) {
 		t.Error("cannot parse the released help")
 	}
 	t.Logf("compared %d commands and %d flags", commands, flags)
+	requireListed(t, "command", breaks)
 }
 
 // help is the parsed output of --help.
@@ -54,6 +48,23 @@ type help struct {
 	names       []string // the command's name and aliases
 	subcommands []string
 	flags       map[string]flagSpec
+}
+
+func (h help) changesIn(now help) (changes []string) {
+	for _, alias := range h.names {
+		if !slices.Contains(now.names, alias) {
+			changes = append(changes, "alias "+alias+" was removed")
+		}
+	}
+	for long, want := range h.flags {
+		switch got, ok := now.flags[long]; {
+		case !ok:
+			changes = append(changes, "flag "+long+" was removed")
+		case got.needsValue != want.needsValue || want.short != "" && got.short != want.short:
+			changes = append(changes, fmt.Sprintf("flag %s changed from %+v to %+v", long, want, got))
+		}
+	}
+	return changes
 }
 
 // flagSpec leaves out the type in the help, which is only a label.
@@ -99,24 +110,41 @@ func readHelp(dir, binary string, path []string) (help, error) {
 	return h, nil
 }
 
-func TestReleasedSettingsKeepTheirKeyVariableAndFlag(t *testing.T) {
+func TestReleasedSettingsKeepTheirNamesAndDefaults(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	row := regexp.MustCompile(`(?m)^(\w+) +(WARIFU_\w+) +(--[\w-]+)`)
-	settings := func(binary string) (all []string) {
-		for _, m := range row.FindAllStringSubmatch(run(t, dir, nil, binary, "config", "print"), -1) {
-			all = append(all, strings.Join(m[1:], " "))
-		}
-		return all
-	}
-	old, now := settings(released.binary), settings(current.binary)
-	if len(old) == 0 {
-		t.Fatal("cannot parse the released settings")
-	}
-	for _, setting := range old {
-		if !slices.Contains(now, setting) {
-			t.Errorf("setting was removed or renamed: %s", setting)
+	old, now := readSettings(t, released.binary), readSettings(t, current.binary)
+	var breaks []string
+	for key, want := range old {
+		switch got, ok := now[key]; {
+		case !ok:
+			breaks = append(breaks, key+" was removed")
+		case got.names != want.names:
+			breaks = append(breaks, fmt.Sprintf("%s: variable and flag changed from %s to %s", key, want.names, got.names))
+		case got.byDefault != want.byDefault:
+			breaks = append(breaks, fmt.Sprintf("%s: default changed from %q to %q", key, want.byDefault, got.byDefault))
 		}
 	}
 	t.Logf("compared %d settings", len(old))
+	requireListed(t, "setting", breaks)
+}
+
+type setting struct{ names, byDefault string }
+
+// readSettings parses the table of `warifu config print` by column, because a default can be empty.
+func readSettings(t *testing.T, binary string) map[string]setting {
+	t.Helper()
+	header, rows, _ := strings.Cut(run(t, t.TempDir(), nil, binary, "config", "print"), "\n")
+	start, end := strings.Index(header, "DEFAULT"), strings.Index(header, "MEANING")
+	settings := map[string]setting{}
+	for row := range strings.Lines(rows) {
+		if start < 0 || end < start || len(row) < end {
+			t.Fatalf("cannot parse the setting %q under %q", row, header)
+		}
+		names := strings.Fields(row[:start])
+		settings[names[0]] = setting{strings.Join(names[1:], " "), strings.TrimSpace(row[start:end])}
+	}
+	if len(settings) == 0 {
+		t.Fatalf("%s lists no settings", binary)
+	}
+	return settings
 }

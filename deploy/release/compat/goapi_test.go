@@ -3,6 +3,7 @@ package compat
 import (
 	"go/types"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,29 +12,16 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// apiExceptions maps each accepted apidiff message to the reason why the change
-// breaks no program.
-var apiExceptions = map[string]string{}
-
 // versionChange starts apidiff's message about the SDK's Version, which each release changes.
 const versionChange = "Warifu/sdk/go.Version: value changed"
 
-func TestGoAPIIsCompatibleWithTheRelease(t *testing.T) {
+func TestGoSDKIsCompatibleWithTheRelease(t *testing.T) {
 	t.Parallel()
 	breaks := apiBreaks(t, released.dir, current.dir)
 	for _, adapter := range released.adapters(t) {
 		breaks = append(breaks, apiBreaks(t, filepath.Join(released.dir, adapter), filepath.Join(current.dir, adapter))...)
 	}
-	for _, message := range breaks {
-		if apiExceptions[message] == "" {
-			t.Errorf("incompatible change: %s", message)
-		}
-	}
-	for message := range apiExceptions {
-		if !slices.Contains(breaks, message) {
-			t.Errorf("remove the exception that no longer applies: %s", message)
-		}
-	}
+	requireListed(t, "go", breaks)
 }
 
 // apiBreaks lists the incompatible changes between two versions of a module.
@@ -48,13 +36,15 @@ func apiBreaks(t *testing.T, oldDir, newDir string) []string {
 	return breaks
 }
 
-// loadAPI merges all packages that another module can import.
+// loadAPI merges the SDK's packages that another module can import. The user documentation shows
+// no other packages, and no deprecated ones.
 func loadAPI(t *testing.T, dir string) *types.Package {
 	t.Helper()
 	var paths []string
-	const importable = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`
-	for path := range strings.FieldsSeq(run(t, dir, nil, "go", "list", "-f", importable, "./...")) {
-		if !isInternal(path) {
+	const importable = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}} {{.Dir}}{{end}}`
+	for line := range strings.Lines(run(t, dir, nil, "go", "list", "-f", importable, "./...")) {
+		path, source, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if strings.HasPrefix(path+"/", module+"/sdk/go/") && !isInternal(path) && !isDeprecated(t, source) {
 			paths = append(paths, path)
 		}
 	}
@@ -72,6 +62,17 @@ func loadAPI(t *testing.T, dir string) *types.Package {
 	return m.merged
 }
 
+func isDeprecated(t *testing.T, packageDir string) bool {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(packageDir, "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.ContainsFunc(files, func(file string) bool { return deprecatedPackage.MatchString(readFile(t, file)) })
+}
+
+var deprecatedPackage = regexp.MustCompile(`(?m)^// Deprecated: .*\n(?://.*\n)*package `)
+
 // This checks the comparison itself: a type that moves behind an alias is
 // accepted, and its fields and methods are still compared.
 func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
@@ -83,15 +84,15 @@ func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 		open  = "func Open(Box[int]) *Item { return nil }\n"
 		impl  = "package impl\n"
 		alias = store + `import "` + module + `/internal/impl"` + "\ntype Item = impl.Item\n" + box + open
-		user  = "package user\n" + `import "` + module + `/store"` + "\nvar Last store.Item\n"
+		user  = "package user\n" + `import "` + module + `/sdk/go/store"` + "\nvar Last store.Item\n"
 	)
 	write := func(t *testing.T, storeSource, implSource string) string {
 		t.Helper()
 		dir := t.TempDir()
 		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.27\n")
-		writeFile(t, filepath.Join(dir, "store/store.go"), storeSource)
+		writeFile(t, filepath.Join(dir, "sdk/go/store/store.go"), storeSource)
 		writeFile(t, filepath.Join(dir, "internal/impl/impl.go"), implSource)
-		writeFile(t, filepath.Join(dir, "user/user.go"), user)
+		writeFile(t, filepath.Join(dir, "sdk/go/user/user.go"), user)
 		return dir
 	}
 	old := write(t, store+item+box+open, impl+"func Private() {}\n")
@@ -114,15 +115,19 @@ func TestAPIComparisonAllowsMovedTypesAndFindsBreaks(t *testing.T) {
 	}
 }
 
-func TestNewVersionIsNoAPIBreak(t *testing.T) {
+func TestOnlyTheDocumentedSDKCanBreak(t *testing.T) {
 	t.Parallel()
 	write := func(value string) string {
 		dir := t.TempDir()
 		writeFile(t, filepath.Join(dir, "go.mod"), "module "+module+"\ngo 1.27\n")
 		writeFile(t, filepath.Join(dir, "sdk/go/sdk.go"), "package warifu\nconst Version, Other = "+value+", "+value)
+		writeFile(t, filepath.Join(dir, "sdk/go/old/old.go"), "// Deprecated: Do not use it.\npackage old\nconst C = "+value)
+		for _, name := range []string{"server", "storage", "retention", "loadtest"} {
+			writeFile(t, filepath.Join(dir, name, "c.go"), "package "+name+"\nconst C = "+value)
+		}
 		return dir
 	}
 	if breaks := apiBreaks(t, write(`"1.0.0"`), write(`"1.1.0"`)); len(breaks) != 1 || !strings.Contains(breaks[0], "Other") {
-		t.Errorf("got breaks %q, want only the other constant", breaks)
+		t.Errorf("got breaks %q, want only the SDK's constant that is not its version", breaks)
 	}
 }

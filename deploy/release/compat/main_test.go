@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/internal/releasebreaks"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
 )
@@ -59,6 +60,14 @@ func buildTrees() error {
 	current.dir = root
 	current.binary, err = testbinary.Build()
 	return err
+}
+
+// requireListed fails unless deploy/release/breaks lists exactly these breaks of the kind.
+func requireListed(t *testing.T, kind string, breaks []string) {
+	t.Helper()
+	if err := releasebreaks.Check(current.dir, kind, breaks); err != nil {
+		t.Error(err)
+	}
 }
 
 // command drops inherited WARIFU_ variables, because warifu rejects unknown ones.

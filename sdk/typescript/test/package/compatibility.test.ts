@@ -1,4 +1,4 @@
-/** The built package against the released commit: code written for the release must keep working. */
+/** The built package against the released commit: code written for the release must keep working, apart from the listed breaks. */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -8,6 +8,8 @@ import process from "node:process";
 import ts from "typescript";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mustBeBuilt, root } from "../built.js";
+import { moduleFolder } from "../programs.js";
+import { differencesFromList } from "./accepted-breaks.js";
 import { breakingChanges, exportsOf } from "./breaking.js";
 import { extractRelease } from "./git.js";
 import { type Manifest, manifestOf } from "./manifest.js";
@@ -50,34 +52,45 @@ describe("the release", () => {
     program = ts.createProgram([consumer, ...[...entries.values()].flat()], options, host);
   });
 
-  test("every entry point still exists", () => {
-    expect([...entries.keys(), "./package.json"].sort()).toEqual(Object.keys(released.exports).sort());
-    expect(current.exports).toHaveProperty(["./package.json"]);
+  function removedEntryPoints(): string[] {
+    const kept = [...entries.keys(), ...("./package.json" in current.exports ? ["./package.json"] : [])];
+    return Object.keys(released.exports).filter((subpath) => !kept.includes(subpath)).map((subpath) => `${subpath}: the entry point was removed`);
+  }
+
+  function errorsOfTheExample(): string[] {
+    const source = program.getSourceFile(consumer);
+    expect(source?.text).toBe(readFileSync(join(folder, "test/package/consumers/consumer.ts"), "utf8"));
+    return program.getSemanticDiagnostics(source).map(({ messageText }) => `the example: ${ts.flattenDiagnosticMessageText(messageText, " ")}`);
+  }
+
+  test("its entry points, types and example program have only the listed breaks", () => {
+    const found = [...removedEntryPoints(), ...breakingChanges(program, entries), ...errorsOfTheExample()];
+    const list = readFileSync(join(moduleFolder, "deploy/release/breaks"), "utf8");
+    expect(differencesFromList(list, found), "see deploy/release/breaks").toEqual({ unlisted: [], stale: [] });
   });
 
+  // The test above reports a value that is no longer declared.
   test.each([
     ["import", "module", "await import"],
     ["require", "commonjs", "require"],
-  ])("every exported value is still there, by %s", (_, inputType, load) => {
+  ])("every value that is still declared is there, by %s", (_, inputType, load) => {
     const lists = [...entries.keys()].map((subpath) => `"${subpath}": Object.keys(${load}("@warifu/client${subpath.slice(1)}"))`);
     const args = [`--input-type=${inputType}`, "--eval", `console.log(JSON.stringify({ ${lists.join(", ")} }))`];
     const loaded = JSON.parse(execFileSync(process.execPath, args, { cwd: root, encoding: "utf8" })) as Record<string, string[]>;
-    for (const [subpath, [source]] of entries) {
-      const values = [...exportsOf(program, source).values.keys()];
+    for (const [subpath, [source, declarations]] of entries) {
+      const declared = exportsOf(program, declarations).values;
+      const values = [...exportsOf(program, source).values.keys()].filter((name) => declared.has(name));
       expect(values, subpath).not.toEqual([]);
       expect(loaded[subpath], subpath).toEqual(expect.arrayContaining(values));
     }
   });
+});
 
-  test("every exported type is still compatible", () => {
-    expect(breakingChanges(program, entries)).toEqual([]);
-  });
-
-  test("its example program still compiles", () => {
-    const source = program.getSourceFile(consumer);
-    expect(source?.text).toBe(readFileSync(join(folder, "test/package/consumers/consumer.ts"), "utf8"));
-    const errors = program.getSemanticDiagnostics(source);
-    expect(errors.map(({ messageText }) => ts.flattenDiagnosticMessageText(messageText, "\n"))).toEqual([]);
+test("the list of breaks accepts only exact entries, and has no spare ones", () => {
+  const list = "# typescript: commented\ngo: other\ntypescript: . a: removed\ntypescript: spare\n";
+  expect(differencesFromList(list, [". a:\n  removed", "commented", "other", "spare too"])).toEqual({
+    unlisted: ["typescript: commented", "typescript: other", "typescript: spare too"],
+    stale: ["typescript: spare"],
   });
 });
 
