@@ -12,16 +12,17 @@ func startWithMetrics(h *host) *process {
 	return h.start()
 }
 
-// A stream is a long-lived connection that carries many calls. Released Go clients open streams with an
+// A stream is a long-lived connection that carries many calls. Go clients before 0.2.0 open streams with an
 // older kind of HTTP upgrade, which only the shipped HAProxy and nginx configurations forward. Behind the
 // other balancers, they must still handle their events over plain HTTP.
 func TestUpgradeKeepsTheStreamsOfReleasedClients(t *testing.T) {
 	t.Parallel()
-	forEachVersion(t, []string{schema7Commit, latestRelease}, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, []string{schema7Commit, release010, latestRelease}, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		command := []string{buildTestdata(t, "traffic", old)}
 		routes := map[string]bool{"direct": true} // whether the client gets streams
 		if old.commit != schema7Commit {          // it predates streams through balancers
-			routes = map[string]bool{"direct": true, "haproxy": true, "nginx": true, "traefik": false, "caddy": false}
+			webSockets := old.commit != release010
+			routes = map[string]bool{"direct": true, "haproxy": true, "nginx": true, "traefik": webSockets, "caddy": webSockets}
 		}
 		for route, streams := range routes {
 			t.Run(route, func(t *testing.T) {
@@ -42,8 +43,8 @@ func TestUpgradeKeepsTheStreamsOfReleasedClients(t *testing.T) {
 	})
 }
 
-func TestUpgradedClientsUseHTTPWithAReleasedServer(t *testing.T) {
-	old := mustBuild(t, latestRelease)
+func TestUpgradedClientsUseHTTPWithAServerThatLacksWebSockets(t *testing.T) {
+	old := mustBuild(t, release010)
 	commands := trafficCommands(t)
 	t.Parallel()
 	for _, sdk := range currentSDKs {

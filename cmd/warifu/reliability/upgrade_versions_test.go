@@ -25,15 +25,17 @@ const (
 	schema5Commit = "fdc1aa1"
 	schema6Commit = "bcf586f"
 	schema7Commit = "f092f76f" // predates aliases, group bindings and team webhooks
+	release010    = "f9059ba2" // 0.1.0, which predates WebSockets and encrypted webhooks
 	latestRelease = "released" // the commit in deploy/release/released
 	workingTree   = "current"
 )
 
 var (
-	sinceAliases      = []string{latestRelease}
-	sinceProxy        = append([]string{schema6Commit, schema7Commit}, sinceAliases...) // also since claims have descriptions
-	sinceFirstRelease = append([]string{firstRelease, schema5Commit}, sinceProxy...)
-	earlierVersions   = append([]string{schema3Commit}, sinceFirstRelease...)
+	sinceEncryptedWebhooks = []string{latestRelease}
+	sinceAliases           = append([]string{release010}, sinceEncryptedWebhooks...)
+	sinceProxy             = append([]string{schema6Commit, schema7Commit}, sinceAliases...) // also since claims have descriptions
+	sinceFirstRelease      = append([]string{firstRelease, schema5Commit}, sinceProxy...)
+	earlierVersions        = append([]string{schema3Commit}, sinceFirstRelease...)
 	// beforeFormat3 cannot read the current format of the embedded store.
 	beforeFormat3 = []string{schema3Commit, firstRelease, schema5Commit}
 )

@@ -286,12 +286,30 @@ func TestWebhookResumeSendsWhatWaitedDuringThePause(t *testing.T) {
 	}
 }
 
-// webhooksInPlaintext is the last release that cannot decrypt a webhook.
-const webhooksInPlaintext = "f9059ba2"
+// The receiver checks the token in the URL and both signatures, so a message shows that all three
+// secrets were decrypted.
+func TestUpgradeDecryptsTheWebhooksOfARelease(t *testing.T) {
+	t.Parallel()
+	forEachVersion(t, sinceEncryptedWebhooks, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		db := newEmptyDatabase(t)
+		db.migrate(old.program)
+		for name, store := range map[string]string{"embedded": "", "postgres": db.url} {
+			t.Run(name, func(t *testing.T) {
+				hook := newWebhookFixture(newUpgradeFixture(t, newInstallation(t, store, 1), old), old.program)
+				hook.awaitShown("encrypted at rest yes")
+				if store != "" {
+					db.migrate(currentProgram)
+				}
+				hook.replace(0, currentProgram)
+				hook.awaitMessage(hook.putInDoubt())
+			})
+		}
+	})
+}
 
 func TestUpgradeEncryptsWebhooksAfterTheLastEarlierServer(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, webhooksInPlaintext)
+	old := mustBuild(t, release010)
 	db := newEmptyDatabase(t)
 	db.migrate(currentProgram)
 	hook := newWebhookFixture(newUpgradeFixture(t, newInstallation(t, db.url, 2), old), old.program)
