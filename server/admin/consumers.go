@@ -77,7 +77,7 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 		row.Version = before.Version // the caller cannot see a retired row's version
 	}
 	err = s.apply(ctx, registry.Change{
-		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)},
+		ID: actor.changeID(m), Consumers: []registry.Write[registry.Consumer]{registry.Put(row)}, Jobs: s.extensionJobs(ctx, before, &row),
 		Audit: []registry.AuditEntry{actor.auditEntry("consumer.put", row.Name, m.GetChange(), was, is)},
 	})
 	if err != nil {
@@ -195,7 +195,7 @@ func policyChangeNotes(before, row *registry.Consumer) []string {
 		out = append(out, fmt.Sprintf("retention is shortened from %s to %s for new records; existing records keep their retention, and events older than %s that have no record are TOO_OLD",
 			window.Text(old), window.Text(retention), window.Text(retention)))
 	} else if retention > old {
-		out = append(out, fmt.Sprintf("retention is raised from %s to %s for new records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD",
+		out = append(out, fmt.Sprintf("retention is raised from %s to %s, and a background job extends existing records; expired records are not recovered, so events that are TOO_OLD now remain TOO_OLD",
 			window.Text(old), window.Text(retention)))
 	}
 	if before.Hold != row.Hold {

@@ -12,7 +12,10 @@ import (
 // other version must read and obey its mark.
 func TestUpgradeSharesProvisionalMarksWithARelease(t *testing.T) {
 	t.Parallel()
-	old := mustBuild(t, latestRelease)
+	forEachVersion(t, sinceAliases, checkSharedMarks)
+}
+
+func checkSharedMarks(t *testing.T, old *version) { //nolint:thelper // a subtest
 	for name, programs := range map[string][2]string{"set by the release": {old.program, currentProgram}, "set by this version": {currentProgram, old.program}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
