@@ -15,6 +15,7 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/quota"
+	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -72,13 +73,14 @@ func (r *testServer) reconcile(key string, items ...*warifuv1.ReconcileItem) []*
 	return out
 }
 
+// findings leaves out the list of unprotected runs.
 func (in *installation) findings(tenant claim.TenantID) (found []registry.Finding) {
 	in.t.Helper()
 	page, err := in.registryStore.Findings(in.t.Context(), registry.FindingQuery{Scope: registry.Of(tenant), Limit: registry.PageMax})
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	return page.Findings
+	return slices.DeleteFunc(page.Findings, func(f registry.Finding) bool { return f.Kind == settle.KindList })
 }
 
 // installWithAcme adds the tenant "acme", whose ID is 4.
@@ -458,14 +460,16 @@ func TestLargeBatchRaisesEachFindingOnce(t *testing.T) {
 	}
 }
 
-// countingRegistry counts the changes that are sent to a registry.
+// countingRegistry counts the changes that are sent to a registry, except for the list of unprotected runs.
 type countingRegistry struct {
 	registry.Registry
 	n atomic.Int64
 }
 
 func (c *countingRegistry) Apply(ctx context.Context, change registry.Change) (registry.Applied, error) {
-	c.n.Add(1)
+	if len(change.Findings) != 1 || change.Findings[0].Row.Kind != settle.KindList {
+		c.n.Add(1)
+	}
 	return c.Registry.Apply(ctx, change)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
+	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -26,6 +27,9 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	if err != nil {
 		return nil, err
 	}
+	if m.GetKind() == settle.KindList {
+		p.limit = min(p.limit, listPartsMax)
+	}
 	q := registry.FindingQuery{Scope: actor.scope(), States: states, Cursor: p.cursor}
 	res := &warifuv1.ListFindingsResponse{}
 	for range filteredPagesMax {
@@ -35,9 +39,16 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 			return nil, listFault(err)
 		}
 		for i := range found.Findings {
-			if f := &found.Findings[i]; findingMatches(m, f) {
-				res.Findings = append(res.Findings, actor.findingResponse(f))
+			f := &found.Findings[i]
+			if !findingMatches(m, f) {
+				continue
 			}
+			if f.Kind == settle.KindList {
+				if err := settle.Recheck(ctx, s.cfg.Records, f); err != nil {
+					return nil, readFault(err)
+				}
+			}
+			res.Findings = append(res.Findings, actor.findingResponse(f))
 		}
 		if q.Cursor = found.Cursor; q.Cursor == nil || len(res.Findings) == p.limit {
 			break
@@ -59,9 +70,16 @@ func (s *snapshot) findingResponse(f *registry.Finding) *warifuv1.Finding {
 // filteredPagesMax limits the registry pages that one request reads when few findings match.
 const filteredPagesMax = 8
 
+// listPartsMax limits a page of the list of unprotected runs, because each part costs a store read.
+const listPartsMax = 20
+
 // findingMatches applies the request's filters. A requested kind that ends in a dot, such as
-// "reconcile.", matches as a prefix.
+// "reconcile.", matches as a prefix. The parts of the list of unprotected runs need no attention, so
+// only their exact kind selects them.
 func findingMatches(m *warifuv1.ListFindingsRequest, f *registry.Finding) bool {
+	if f.Kind == settle.KindList && m.GetKind() != f.Kind {
+		return false
+	}
 	kind := m.GetKind() == "" || f.Kind == m.GetKind() || strings.HasSuffix(m.GetKind(), ".") && strings.HasPrefix(f.Kind, m.GetKind())
 	return kind && (m.GetConsumer() == "" || f.Consumer == m.GetConsumer())
 }
@@ -82,6 +100,9 @@ func (s *tenantService) UpdateFinding(ctx context.Context, m *warifuv1.UpdateFin
 	old, err := s.readFinding(ctx, actor, m.GetId())
 	if err != nil {
 		return nil, err
+	}
+	if old.Kind == settle.KindList { // the audit entry would keep its event IDs
+		return nil, fault.New(warifuv1.Reason_REASON_PRECONDITION, "this finding is part of the list of unprotected runs, which cannot be changed")
 	}
 	if err := s.checkInDoubtFinding(ctx, old, state); err != nil {
 		return nil, err

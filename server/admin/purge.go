@@ -18,6 +18,7 @@ import (
 // Records is the part of storage.Store that Admin uses.
 type Records interface {
 	apply.Store
+	Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error)
 	Purge(ctx context.Context, s storage.TenantStep) (storage.Purged, error)
 	Tally(ctx context.Context, s storage.TenantStep) (storage.Tallied, error)
 }

@@ -9,9 +9,6 @@
 //
 // Entries contain event IDs, which are personal data. They stay on disk unencrypted until Remove.
 // Files have mode 0600 and the directory 0700. Errors and logs never include an entry's contents.
-//
-// The commands "warifu apply", "consumers put" and "doctor" warn of FAIL_OPEN consumers while a running
-// server has no journal.
 package journal
 
 import (
@@ -44,7 +41,7 @@ var (
 	ErrInvalid = filelog.ErrInvalid
 )
 
-var errNotConfigured = fmt.Errorf("%w: no journal is configured", ErrBroken)
+var errNotConfigured = fmt.Errorf("%w: the journal is off", ErrBroken)
 
 // Size limits and defaults.
 const (
@@ -119,6 +116,9 @@ func New(cfg Config) (*Journal, error) {
 	}
 	return &Journal{cfg: cfg, log: l}, nil
 }
+
+// Dir returns the journal's directory.
+func (j *Journal) Dir() string { return j.cfg.Dir }
 
 // Append writes entries atomically and waits until they are durable. Concurrent calls share one
 // write and one sync.

@@ -10,7 +10,7 @@ const NoJournal = "a running server has no journal"
 
 // NoJournalWarning explains what FAIL_OPEN does while JournalMissing is true.
 const NoJournalWarning = NoJournal + ", so it cannot fail open: while the store is unavailable, it fails the claims of " +
-	"FAIL_OPEN consumers, and only SDKs that fail open by themselves continue; set 'journal' to a directory on every server"
+	"FAIL_OPEN consumers, and only SDKs that fail open by themselves continue; remove 'journal: off' from its settings, or upgrade it"
 
 // JournalMissing reports whether a running server has no journal. A silent server does not count,
 // because it may have been replaced by one that has a journal.

@@ -7,7 +7,7 @@
 //
 // An outage can produce millions of entries, so findings are aggregated. There is at most one per
 // journal file, consumer and kind, with counts and sample events. If a retried claim was journaled
-// in two files, its run is counted in both.
+// in two files, its run is counted in both. Every run is also added to a complete list; see KindList.
 //
 // Reconciliation is idempotent. A file is rotated first, so its contents cannot change. Each
 // consumer's results are one audited registry.Change, whose ID is derived from the file and the
@@ -19,6 +19,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync"
@@ -55,6 +56,7 @@ type Store interface {
 // Registry stores findings and audit entries.
 type Registry interface {
 	Apply(ctx context.Context, c registry.Change) (registry.Applied, error)
+	Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error)
 }
 
 // Config configures a Settler. Journal, Store, Registry, Clock and Pause are required.
@@ -65,7 +67,14 @@ type Config struct {
 	// Lenient reports whether a consumer accepts a claim whose digests cannot be compared with the
 	// stored ones, because they use different hash schemes. Nil means that no consumer does.
 	Lenient func(tenant claim.TenantID, consumer string) bool
-	Clock   func() time.Time
+	// Configured reports whether the configuration file defines a tenant. Nil means that it defines none.
+	Configured func(claim.TenantID) bool
+	// Unattended, if set, yields the journals of stopped servers, which are reconciled like Journal.
+	Unattended iter.Seq2[*journal.Journal, error]
+	// Final, if set, is how long Run tries to reconcile all of Journal once it is cancelled. The
+	// journal's disk may not outlive the process.
+	Final time.Duration
+	Clock func() time.Time
 	// Pause waits, or returns the context's error.
 	Pause func(context.Context, time.Duration) error
 	// Logger, if set, receives one line per file, without event IDs.
@@ -97,6 +106,12 @@ func (c *Config) validate() error {
 	}
 	if c.Lenient == nil {
 		c.Lenient = func(claim.TenantID, string) bool { return false }
+	}
+	if c.Configured == nil {
+		c.Configured = func(claim.TenantID) bool { return false }
+	}
+	if c.Unattended == nil {
+		c.Unattended = func(func(*journal.Journal, error) bool) {}
 	}
 	return errors.Join(errs...)
 }
@@ -134,9 +149,16 @@ func (s *Settler) Stats() Stats {
 	return s.mu.stats
 }
 
-// Run calls Once every Period until ctx is done, and logs its errors.
+// Run calls Once every Period and ExpireLists every day until ctx is done, and logs their errors.
 func (s *Settler) Run(ctx context.Context) error {
-	for {
+	defer s.finish(ctx)
+	for expiryAt := s.cfg.Clock().Add(expiryDelay); ; {
+		if now := s.cfg.Clock(); now.After(expiryAt) {
+			expiryAt = now.Add(expiryPeriod)
+			if err := s.ExpireLists(ctx); err != nil && ctx.Err() == nil {
+				s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot delete old lists of unprotected runs; will retry", slog.Any("error", err))
+			}
+		}
 		if _, err := s.Once(ctx); err != nil && ctx.Err() == nil {
 			s.count(func(n *Stats) { n.Failures++ })
 			s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reconcile the fail-open journal; will retry", slog.Any("error", err))
@@ -147,17 +169,47 @@ func (s *Settler) Run(ctx context.Context) error {
 	}
 }
 
+// finish reconciles the whole journal without a grace period or a rate limit.
+func (s *Settler) finish(ctx context.Context) {
+	if s.cfg.Final == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.cfg.Final)
+	defer cancel()
+	s.runMu.Lock()
+	defer s.runMu.Unlock()
+	if _, err := s.reconcileJournal(ctx, pass{journal: s.cfg.Journal, urgent: true}); err != nil {
+		s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "stopping with unprotected runs in the journal; keep its directory until it is reconciled",
+			slog.Uint64("entries", s.cfg.Journal.Stats().Entries), slog.Any("error", err))
+	}
+}
+
 // Once reconciles and removes the files that are due, oldest first, and returns their number. After
 // an error, the next call starts the failed file again.
 func (s *Settler) Once(ctx context.Context) (files int, err error) {
 	s.runMu.Lock()
 	defer s.runMu.Unlock()
+	files, err = s.reconcileJournal(ctx, pass{journal: s.cfg.Journal})
+	for j, openErr := range s.cfg.Unattended {
+		n, passErr := s.reconcileJournal(ctx, pass{journal: j}) // a nil journal is empty
+		files, err = files+n, errors.Join(err, openErr, passErr)
+	}
+	return files, err
+}
+
+// pass is one reading of a journal.
+type pass struct {
+	journal *journal.Journal
+	urgent  bool // every file is due, and reads are not paced
+}
+
+func (s *Settler) reconcileJournal(ctx context.Context, p pass) (files int, err error) {
 	for ctx.Err() == nil {
-		f, err := s.nextFile()
+		f, err := s.nextFile(p)
 		if err != nil || f == nil {
 			return files, err
 		}
-		if err := s.reconcileFile(ctx, f); err != nil {
+		if err := s.reconcileFile(ctx, p, f); err != nil {
 			return files, err
 		}
 		files++
@@ -167,16 +219,16 @@ func (s *Settler) Once(ctx context.Context) (files int, err error) {
 
 // nextFile returns the oldest journal file if it is due, or nil. If that file is still being
 // written, it rotates the journal first.
-func (s *Settler) nextFile() (*journal.Front, error) {
+func (s *Settler) nextFile(p pass) (*journal.Front, error) {
 	for range 2 {
-		f, err := s.cfg.Journal.Front()
-		if err != nil || f == nil || !s.due(f) {
+		f, err := p.journal.Front()
+		if err != nil || f == nil || !s.due(p, f) {
 			return nil, err
 		}
 		if f.Ended {
 			return f, nil
 		}
-		if err := s.cfg.Journal.End(); err != nil {
+		if err := p.journal.End(); err != nil {
 			return nil, err
 		}
 	}
@@ -184,8 +236,8 @@ func (s *Settler) nextFile() (*journal.Front, error) {
 }
 
 // due reports whether f's grace period is over or the journal is more than half full.
-func (s *Settler) due(f *journal.Front) bool {
-	if n := s.cfg.Journal.Stats(); n.Bytes > n.BytesMax/2 {
+func (s *Settler) due(p pass, f *journal.Front) bool {
+	if n := p.journal.Stats(); p.urgent || n.Bytes > n.BytesMax/2 {
 		return true
 	}
 	last := f.Records[len(f.Records)-1].Time
@@ -193,16 +245,19 @@ func (s *Settler) due(f *journal.Front) bool {
 }
 
 // reconcileFile raises the findings for f and removes it.
-func (s *Settler) reconcileFile(ctx context.Context, f *journal.Front) error {
+func (s *Settler) reconcileFile(ctx context.Context, p pass, f *journal.Front) error {
 	t := tally(f.Records)
-	if err := s.classifyRuns(ctx, t); err != nil {
+	if err := s.classifyRuns(ctx, p, t); err != nil {
+		return err
+	}
+	if err := s.publishLists(ctx, f, t); err != nil {
 		return err
 	}
 	findings, err := s.publish(ctx, f, t)
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.Journal.Remove(f.Records[len(f.Records)-1].Cursor); err != nil {
+	if err := p.journal.Remove(f.Records[len(f.Records)-1].Cursor); err != nil {
 		return err
 	}
 	sum := t.sum()
@@ -224,7 +279,7 @@ func (s *Settler) count(edit func(*Stats)) {
 }
 
 // classifyRuns reads the stored records at the configured rate, and classifies each run.
-func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
+func (s *Settler) classifyRuns(ctx context.Context, p pass, t *fileTally) error {
 	for keys := range slices.Chunk(t.keys, batchKeys) {
 		var found []storage.Found
 		err := s.withRetries(ctx, func(ctx context.Context) (err error) {
@@ -238,6 +293,9 @@ func (s *Settler) classifyRuns(ctx context.Context, t *fileTally) error {
 		}
 		for i := range keys {
 			t.classify(keys[i], &found[i], s.cfg.Lenient(keys[i].Tenant, keys[i].Consumer))
+		}
+		if p.urgent {
+			continue
 		}
 		if err := s.cfg.Pause(ctx, time.Duration(len(keys))*time.Second/time.Duration(s.cfg.Rate)); err != nil {
 			return err

@@ -94,6 +94,15 @@ func (w *fixture) Apply(ctx context.Context, c registry.Change) (registry.Applie
 	return applied, err
 }
 
+func (w *fixture) Findings(ctx context.Context, q registry.FindingQuery) (registry.FindingPage, error) {
+	return w.registryModel.Findings(ctx, q)
+}
+
+// openFindings selects the findings that need attention, and so no part of the list of runs.
+func openFindings(tenant claim.TenantID) registry.FindingQuery {
+	return registry.FindingQuery{Scope: registry.Of(tenant), States: []registry.FindingState{registry.FindingOpen}, Limit: registry.PageMax}
+}
+
 func (w *fixture) setFaults(readFault, writeFault func() error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -207,7 +216,7 @@ func (w *fixture) audited() map[string]auditCounts {
 // findings returns the number of runs in each finding, keyed by "consumer kind".
 func (w *fixture) findings() map[string]int64 {
 	w.t.Helper()
-	page, err := w.registryModel.Findings(w.t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	page, err := w.registryModel.Findings(w.t.Context(), openFindings(7))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -233,15 +242,15 @@ func (w *fixture) findings() map[string]int64 {
 }
 
 // This is what reconciling recordOutage must report. The 10 entries of "orders" are 9 runs of 8 events:
-// 6 runs have no record, the records of events 10 and 11 are the runs' own, and event 12 has
-// another attempt's record. In "billing", event 20 is the conflict and event 21 may run twice.
+// 6 runs have no record, event 10 has the run's own unfinished record, event 11 its completed one, and
+// event 12 another attempt's. In "billing", event 20 is the conflict and event 21 may run twice.
 var (
 	wantAudit = map[string]auditCounts{
-		"orders":  {Entries: 10, Events: 8, Attempts: map[string]int64{"UNKNOWN_RUN": 6, "UNCHANGED": 2, "MAY_RUN_TWICE": 1}},
+		"orders":  {Entries: 10, Events: 8, Attempts: map[string]int64{"UNKNOWN_RUN": 7, "UNCHANGED": 1, "MAY_RUN_TWICE": 1}},
 		"billing": {Entries: 2, Events: 2, Attempts: map[string]int64{"CONFLICT": 1, "MAY_RUN_TWICE": 1}},
 	}
 	wantFindings = map[string]int64{
-		"orders reconcile.unprotected_unknown": 6, "orders reconcile.may_run_twice": 1,
+		"orders reconcile.unprotected_unknown": 7, "orders reconcile.may_run_twice": 1,
 		"billing reconcile.conflict": 1, "billing reconcile.may_run_twice": 1,
 	}
 )
@@ -253,6 +262,9 @@ func (w *fixture) wantSettled() {
 	}
 	if d := cmp.Diff(wantFindings, w.findings()); d != "" {
 		w.t.Errorf("findings (-want +got):\n%s", d)
+	}
+	if runs := w.listed(registry.Of(7)); len(runs) != 10 {
+		w.t.Errorf("the list has %d runs, want the 10 of the findings: %v", len(runs), runs)
 	}
 }
 
@@ -309,7 +321,7 @@ func TestJournalIsReconciledAfterTheGracePeriod(t *testing.T) {
 // The process stops after a registry write, before it removes the journal file.
 func TestRestartAfterACrashCountsNoRunTwice(t *testing.T) {
 	t.Parallel()
-	for confirmedWrites := range 2 { // lose the reply to the first write, then to the last
+	for confirmedWrites := range 3 { // lose the reply to the list, and then to each consumer's findings
 		w := newFixture(t)
 		w.recordOutage()
 		w.clock.Advance(settle.GraceDefault)
@@ -327,7 +339,7 @@ func TestRestartAfterACrashCountsNoRunTwice(t *testing.T) {
 			t.Fatalf("journal = %+v, want all entries kept after the failure", w.failOpenLog.Stats())
 		}
 		w.setFaults(nil, nil)
-		if confirmedWrites == 1 { // a counted run is not recounted when its record changes
+		if confirmedWrites == 2 { // a counted run is not recounted when its record changes
 			w.claim(key("orders", 2), attempt(102), digests, true)
 			w.claim(key("billing", 30), attempt(130), digests, true)
 		}
@@ -419,7 +431,7 @@ func TestFindingWithTheLongestEventIDsFitsInTheRegistry(t *testing.T) {
 	}
 	w.clock.Advance(settle.GraceDefault)
 	w.settleOnce(w.newSettler(), 1)
-	page, err := w.registryModel.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: 10})
+	page, err := w.registryModel.Findings(t.Context(), openFindings(7))
 	if err != nil || len(page.Findings) != 1 || len(page.Findings[0].Details) < 10_000 {
 		t.Fatalf("%d findings (error %v), want 1 with at least 10,000 bytes of details", len(page.Findings), err)
 	}
@@ -455,7 +467,7 @@ func TestConsumersBeyondTheLimitShareOneFindingPerKind(t *testing.T) {
 	}
 	w.setFaults(nil, nil)
 	w.settleOnce(s, 1)
-	page, err := w.registryModel.Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(7), Limit: registry.PageMax})
+	page, err := w.registryModel.Findings(t.Context(), openFindings(7))
 	// The grouped consumers add two findings: one for 6 unknown runs, and one for the possible second run.
 	if err != nil || len(page.Findings) != individual+2 {
 		t.Fatalf("%d findings (error %v), want %d", len(page.Findings), err, individual+2)

@@ -45,7 +45,8 @@ type fileTally struct {
 	runs        map[claim.Key][]journal.Record // first entry of each attempt
 	keys        []claim.Key
 	groups      map[group]*counts
-	namedGroups map[claim.TenantID]int // number of groups with a consumer name, at most consumersMax
+	namedGroups map[claim.TenantID]int         // number of groups with a consumer name, at most consumersMax
+	listed      map[claim.TenantID][]ListedRun // every run, in the order of keys
 }
 
 // counts holds one group's totals.
@@ -83,7 +84,9 @@ func (s *sample) add(grp group, r *journal.Record) {
 
 // tally groups a file's entries. Retries with the same attempt ID count as one run.
 func tally(records []journal.Record) *fileTally {
-	t := &fileTally{runs: map[claim.Key][]journal.Record{}, groups: map[group]*counts{}, namedGroups: map[claim.TenantID]int{}}
+	t := &fileTally{
+		runs: map[claim.Key][]journal.Record{}, groups: map[group]*counts{}, namedGroups: map[claim.TenantID]int{}, listed: map[claim.TenantID][]ListedRun{},
+	}
 	for i := range records {
 		r := &records[i]
 		if grp := t.groupOf(r.Key); t.groups[grp] == nil {
@@ -125,7 +128,12 @@ func (t *fileTally) classify(key claim.Key, found *storage.Found, lenient bool) 
 		run := claim.Run{Evidence: claim.MayHaveRun, Claim: claim.Request{
 			Key: key, Attempt: r.Attempt, Digests: r.Digests, AcceptNoCommonScheme: lenient, InsertBefore: claim.Never,
 		}}
-		s := run.Reconcile(&found.Record, found.Now).Settlement
+		s := withOwnRecord(run.Reconcile(&found.Record, found.Now).Settlement, &found.Record)
+		listed := NewListedRun(key, r.Attempt, r.Time, s, &found.Record)
+		if !s.Doubtful() {
+			listed.Result = "" // its client has reported it, or a resend was granted
+		}
+		t.listed[key.Tenant] = append(t.listed[key.Tenant], listed)
 		totals.settled[s]++
 		totals.samples[s].add(grp, r)
 	}
@@ -152,15 +160,17 @@ type auditDetails struct {
 
 // findingDetails is the Details document of a group's finding.
 type findingDetails struct {
-	File     string       `json:"file"`
-	Attempts int64        `json:"attempts"`
-	First    string       `json:"first"`
-	Last     string       `json:"last"`
-	Sample   []sampledRun `json:"sample"`
+	Tenant   claim.TenantID `json:"tenant_id,omitempty"` // as in List
+	File     string         `json:"file"`
+	Attempts int64          `json:"attempts"`
+	First    string         `json:"first"`
+	Last     string         `json:"last"`
+	Sample   []sampledRun   `json:"sample"`
 }
 
 // change returns the group's findings and audit entry as one registry change.
-func (totals *counts) change(file [16]byte, grp group) registry.Change {
+func (totals *counts) change(file [16]byte, grp group, owner Owner) registry.Change {
+	findingTenant, detailsTenant := owner.ids()
 	name := hex.EncodeToString(file[:])
 	a := auditDetails{File: name, Entries: totals.entries, Events: totals.events, Attempts: map[string]int64{}, First: formatTime(totals.first), Last: formatTime(totals.last)}
 	c := registry.Change{ID: deriveID("file", grp.tenant, name, grp.consumer)}
@@ -174,8 +184,8 @@ func (totals *counts) change(file [16]byte, grp group) registry.Change {
 		}
 		c.Findings = append(c.Findings, registry.Put(registry.Finding{
 			ID:     deriveID("finding", grp.tenant, findingKinds[s], name, grp.consumer),
-			Tenant: grp.tenant, Kind: findingKinds[s], State: registry.FindingOpen, Consumer: grp.consumer,
-			Details: encode(findingDetails{File: name, Attempts: n, First: a.First, Last: a.Last, Sample: totals.samples[s].runs}),
+			Tenant: findingTenant, Kind: findingKinds[s], State: registry.FindingOpen, Consumer: grp.consumer,
+			Details: encode(findingDetails{Tenant: detailsTenant, File: name, Attempts: n, First: a.First, Last: a.Last, Sample: totals.samples[s].runs}),
 		}))
 	}
 	c.Audit = []registry.AuditEntry{{
@@ -191,11 +201,10 @@ func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (
 		return cmp.Or(cmp.Compare(a.tenant, b.tenant), cmp.Compare(a.consumer, b.consumer))
 	})
 	for _, grp := range groups {
-		c := t.groups[grp].change(f.ID, grp)
+		c := t.groups[grp].change(f.ID, grp, s.owner(grp.tenant))
 		err := s.apply(ctx, c)
 		if errors.Is(err, registry.ErrConflict) {
-			// A finding needs its tenant's registry row. A tenant has none if it was deleted or is
-			// defined in the configuration file, so write only the audit entry.
+			// A deleted tenant can have no findings, so write only the audit entry.
 			c.Findings = nil
 			err = s.apply(ctx, c)
 		}
@@ -205,6 +214,22 @@ func (s *Settler) publish(ctx context.Context, f *journal.Front, t *fileTally) (
 		findings += len(c.Findings)
 	}
 	return findings, nil
+}
+
+// publishLists adds the file's runs to each tenant's list.
+func (s *Settler) publishLists(ctx context.Context, f *journal.Front, t *fileTally) error {
+	for _, tenant := range slices.Sorted(maps.Keys(t.listed)) {
+		for _, part := range listParts(s.owner(tenant), string(f.ID[:]), t.listed[tenant]) {
+			if err := s.withRetries(ctx, func(ctx context.Context) error { return storePart(ctx, s.cfg.Registry, part) }); err != nil {
+				return fmt.Errorf("settle: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Settler) owner(tenant claim.TenantID) Owner {
+	return Owner{Tenant: tenant, Configured: s.cfg.Configured(tenant)}
 }
 
 func (s *Settler) apply(ctx context.Context, c registry.Change) error {

@@ -91,7 +91,7 @@ func TestFailOpenJournalIsListedAndReconciledOfflineOrAtStart(t *testing.T) {
 	f.warifu(append([]string{"journal", "status"}, dataFlag...)...).Want(t, exit.OK, "entries  0", "")
 	store := f.openEmbedded("warifu-data")
 	defer store.Close() //nolint:errcheck // it was only read
-	page, err := store.Registry().Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(1), Limit: 10})
+	page, err := store.Registry().Findings(t.Context(), registry.FindingQuery{Scope: registry.Of(1), States: []registry.FindingState{registry.FindingOpen}, Limit: 10})
 	if err != nil || len(page.Findings) != 2 || page.Findings[0].Kind != "reconcile.unprotected_unknown" {
 		t.Errorf("findings = %+v, error %v; want one of kind reconcile.unprotected_unknown for each journal", page.Findings, err)
 	}

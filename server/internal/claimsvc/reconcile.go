@@ -111,6 +111,7 @@ func (s *Service) reconcile(ctx context.Context, cs *callState, rs []wire.Run) [
 	}
 	rc := reconciler{service: s, call: interceptor.CallFrom(ctx), state: cs, runs: rs[:n], out: out[:n]}
 	rc.run(ctx)
+	s.listRuns(ctx, cs, rs[:n], out[:n])
 	s.raiseFindings(ctx, cs, rs[:n], out[:n])
 	return out
 }

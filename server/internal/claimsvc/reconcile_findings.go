@@ -1,6 +1,7 @@
 package claimsvc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,12 +15,32 @@ import (
 
 // After an outage, clients report their unprotected runs with the Reconcile RPC. The RPC adds no
 // findings once a tenant has openFindingsMax open ones, since operators could not review more.
-// Responses and metrics still report every run's outcome. A skipped finding can be added later if
-// the client reports the run again.
+// Responses, metrics and the list of unprotected runs still report every run's outcome. A skipped
+// finding can be added later if the client reports the run again.
 const openFindingsMax = registry.PageMax
 
 // findingPagesMax limits the scan for open findings.
 const findingPagesMax = 10
+
+// listRuns adds the reconciled runs to the list of unprotected runs. If that fails, their results
+// are errors, so that the client resends them.
+func (s *Service) listRuns(ctx context.Context, cs *callState, rs []wire.Run, out []*reconcileResult) {
+	if s.cfg.Registry == nil {
+		return
+	}
+	var runs []settler.ListedRun
+	for i, r := range out {
+		if r.err == nil {
+			runs = append(runs, settler.NewListedRun(rs[i].Claim.Key, rs[i].Claim.Attempt, rs[i].At, r.settlement, &r.record))
+		}
+	}
+	owner := settler.Owner{Tenant: cs.Tenant.ID, Configured: cs.Tenant.Version == 0}
+	if err := s.reports.Add(ctx, owner, runs, cs.Now); err != nil {
+		for _, r := range out {
+			r.err = cmp.Or(r.err, err)
+		}
+	}
+}
 
 // raiseFindings stores a finding for each run that needs an operator's attention. A resent run gets
 // the same finding ID. If the finding cannot be stored, the run's result is an error, so that the

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/server/internal/stats"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/quota"
+	settler "github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/registry"
@@ -47,9 +48,10 @@ type Config struct {
 type Service struct {
 	cfg     Config
 	arbiter breakerArbiter
+	reports *settler.Reports
 }
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}}
+	return &Service{cfg: cfg, arbiter: breakerArbiter{cfg.Arbiter, cfg.Breaker}, reports: settler.NewReports(cfg.Registry)}
 }

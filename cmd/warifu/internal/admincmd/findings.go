@@ -23,13 +23,14 @@ func FindingsCommand(sys *system.System) *cobra.Command {
 		Use: "findings", Short: "List and resolve findings that need operator attention",
 		Args: cobra.NoArgs, RunE: cmdline.NeedsCommand,
 		Long: `A finding is a problem that the server detected and an operator should review, such
-as an event that may have run twice while the store was unavailable.
+as an event that may have run twice while the store was unavailable. A finding
+about many unprotected runs holds a sample, and 'warifu findings unprotected' lists all.
 
 An in_doubt finding follows its consumer's claims in doubt. It closes by itself when the
 last one is resolved, and cannot be resolved before. To acknowledge it, assign it.`,
 		Example: "  warifu findings list --state OPEN,ASSIGNED",
 	}
-	cmd.AddCommand(newFindingsList(sys), newFindingsAssign(sys), newFindingsResolve(sys))
+	cmd.AddCommand(newFindingsList(sys), newFindingsUnprotected(sys), newFindingsAssign(sys), newFindingsResolve(sys))
 	return cmd
 }
 
