@@ -21,10 +21,12 @@ import (
 const StopTimeout = 10 * time.Second
 
 // Environ returns this process's environment without WARIFU_ variables, followed by extra. The
-// server rejects unknown variables, and known ones could point it at the developer's own store.
+// server rejects unknown variables, and known ones could point it at the developer's own store. It
+// also keeps the journals of servers on a database out of the developer's state directory.
 func Environ(extra ...string) []string {
 	inherited := slices.DeleteFunc(new(exec.Cmd).Environ(), func(v string) bool { return strings.HasPrefix(v, "WARIFU_") })
-	return append(inherited, extra...)
+	state := filepath.Join(os.TempDir(), fmt.Sprint("warifu-test-state-", os.Getuid()))
+	return slices.Concat(inherited, []string{"STATE_DIRECTORY=" + state}, extra)
 }
 
 // Command returns a command whose environment is [Environ].

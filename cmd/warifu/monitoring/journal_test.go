@@ -17,8 +17,8 @@ func TestCommandsWarnOfFailOpenWithoutAJournal(t *testing.T) {
 	testbinary.Track(t)
 	t.Parallel()
 	s := newInstallationWithDatabase(t, pgtest.Config{Durable: true}) // or doctor would fail
-	withoutJournal := s.serve()
-	s.serve("--journal", t.TempDir())
+	withoutJournal := s.serve("--journal", "off")
+	s.serve()
 	warnings := func(stdout, stderr string) int { return strings.Count(stdout+stderr, presence.NoJournalWarning) }
 	const declared = "tenants: [{name: team, consumers: [{name: mail, on_unavailable: POLICY}]}]"
 	wantWarnings := func(policy string, want int) {

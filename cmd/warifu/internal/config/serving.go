@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -113,16 +114,34 @@ func (c *Config) Quotas() quotas.Limits {
 	return quotas.Limits{Requests: c.Requests, Items: c.Items, LiveLeases: c.LiveLeases, Keys: c.Keys, Bytes: c.Bytes, InDoubt: c.InDoubt}
 }
 
-// JournalDir returns the directory of the journal of unprotected runs, or "" if it
-// is off.
-func (c *Config) JournalDir() string {
+// JournalDir returns the directory of the journal of unprotected runs, or "" if it is off.
+func (c *Config) JournalDir(sys *system.System) string {
 	switch {
-	case c.Journal == journalOff, c.Journal == "" && c.target.IsSQL():
+	case c.Journal == journalOff:
 		return ""
-	case c.Journal == "":
-		return filepath.Join(c.Data, "journal")
+	case c.Journal != "":
+		return c.Journal
+	case c.target.IsSQL():
+		// The name differs from the embedded store's, whose journal does not say which store it is for.
+		return filepath.Join(cmp.Or(stateDir(sys), c.Data), "journals")
 	}
-	return c.Journal
+	return filepath.Join(c.Data, "journal")
+}
+
+// stateDir returns a directory that a restarted server finds again from any working directory, or
+// "" if there is none. Service accounts often have a home that is "/" or does not exist.
+func stateDir(sys *system.System) string {
+	if dir, _, _ := strings.Cut(sys.Env("STATE_DIRECTORY"), ":"); filepath.IsAbs(dir) { // from systemd
+		return dir
+	}
+	if dir := sys.Env("XDG_STATE_HOME"); filepath.IsAbs(dir) {
+		return filepath.Join(dir, "warifu")
+	}
+	home := sys.Env("HOME")
+	if _, err := os.Stat(home); err != nil || !filepath.IsAbs(home) || home == "/" {
+		return ""
+	}
+	return filepath.Join(home, ".local", "state", "warifu")
 }
 
 // kekFile is the ID and path of a key-encryption key.

@@ -27,11 +27,6 @@ console: true
 listen: 127.0.0.1:8080
 metrics_listen: 127.0.0.1:9090`
 
-const journalHint = `
-
-# FAIL_OPEN consumers fail closed unless each server has a directory for its journal.
-# journal: /var/lib/warifu/journal`
-
 // checkServerFiles rejects existing files that would send the servers to another store.
 func (i *installer) checkServerFiles() error {
 	want := i.config.Target()
@@ -73,7 +68,7 @@ func (i *installer) writeServerFiles() error {
 	files := [][2]string{{pageTokenFile, rand.Text()}}
 	text := fmt.Sprintf(configTemplate, "data", system.Absolute(t.Dir), i.path(pageTokenFile))
 	if t.IsSQL() {
-		text = fmt.Sprintf(configTemplate, "store_file", i.storeFile(), i.path(pageTokenFile)) + journalHint
+		text = fmt.Sprintf(configTemplate, "store_file", i.storeFile(), i.path(pageTokenFile))
 	}
 	if i.storeFile() == i.path(storeURLFile) {
 		files = append(files, [2]string{storeURLFile, t.URL})

@@ -29,7 +29,8 @@ without deduplication and records these unprotected runs in its journal. A runni
 server reconciles its own journal and reports the backlog in its metrics.
 
 Use these commands for the journal of a server that will not run again. They work
-directly on the journal directory.`,
+directly on the journal directory. If servers share it, they cover each journal in it
+that no server is using.`,
 		Example: `  warifu journal status --journal /mnt/old-server/journal
   warifu journal settle --journal /mnt/old-server/journal --store-file /run/secrets/store-url`,
 	}
@@ -55,32 +56,47 @@ func (jc *journalCommand) load(cmd *cobra.Command) (*config.Config, error) {
 	return config.Load(jc.sys, cmd.Flags(), config.ServeDefault)
 }
 
-// open opens an existing journal, which truncates any partial write left by a crash.
-func (jc *journalCommand) open(c *config.Config) (*journal.Journal, error) {
-	dir := c.JournalDir()
-	if dir == "" {
-		return nil, exit.Usagef("--journal is required: pass the journal directory")
+// each opens the journals in the configured directory in turn, which truncates any partial write left
+// by a crash. It skips with a note those that are in use or for another store, and fails if all are.
+func (jc *journalCommand) each(c *config.Config, open func(journal.Config) (*journal.Journal, error), work func(*journal.Journal) error) error {
+	root := c.JournalDir(jc.sys)
+	if root == "" {
+		return exit.Usagef("--journal is required: pass the journal directory")
 	}
-	if _, err := os.Stat(dir); err != nil {
-		return nil, exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", dir, err))
+	if _, err := os.Stat(root); err != nil {
+		return exit.With(exit.Precondition, fmt.Errorf("there is no journal in %s: %w", root, err))
 	}
-	j, err := journal.New(journal.Config{Dir: dir, BytesMax: c.JournalSize, Clock: jc.sys.Now})
-	if errors.Is(err, journal.ErrLocked) {
-		return nil, exit.With(exit.Precondition, err)
+	dirs := journal.Dirs(root)
+	var skipped []error
+	for _, dir := range dirs {
+		j, err := open(journal.Config{Dir: dir, BytesMax: c.JournalSize, Clock: jc.sys.Now})
+		switch {
+		case errors.Is(err, journal.ErrLocked), errors.Is(err, journal.ErrOtherStore):
+			skipped = append(skipped, err)
+		case err != nil:
+			return err
+		default:
+			if err := errors.Join(work(j), j.Close()); err != nil {
+				return err
+			}
+		}
 	}
-	return j, err
+	if len(skipped) == len(dirs) {
+		return exit.With(exit.Precondition, errors.Join(skipped...))
+	}
+	for _, err := range skipped {
+		output.Row(jc.sys.Stderr, "skipped: "+output.Plain(err.Error()))
+	}
+	return nil
 }
 
-func (jc *journalCommand) withJournal(cmd *cobra.Command, work func(*journal.Journal) error) error {
+// read is each for a command that needs no store.
+func (jc *journalCommand) read(cmd *cobra.Command, work func(*journal.Journal) error) error {
 	c, err := jc.load(cmd)
 	if err != nil {
 		return err
 	}
-	j, err := jc.open(c)
-	if err != nil {
-		return err
-	}
-	return errors.Join(work(j), j.Close())
+	return jc.each(c, journal.New, work)
 }
 
 type journalStatus struct {
@@ -99,18 +115,25 @@ func newJournalStatus(sys *system.System) *cobra.Command {
 	}
 	jc.bind(cmd)
 	cmd.RunE = func(*cobra.Command, []string) error {
-		return jc.withJournal(cmd, func(j *journal.Journal) error {
+		var s journalStatus
+		oldest := claim.Never
+		err := jc.read(cmd, func(j *journal.Journal) error {
 			stats := j.Stats()
-			s := journalStatus{Entries: stats.Entries, Files: stats.Segments, Bytes: stats.Bytes, BytesMax: stats.BytesMax}
-			if stats.Oldest != claim.Never {
-				s.Oldest = stats.Oldest.Std().Format(time.RFC3339)
-			}
-			return jc.out.Write(sys.Stdout, s, func(out io.Writer) {
-				output.Row(out, "entries", fmt.Sprint(s.Entries))
-				output.Row(out, "oldest", output.OrDash(s.Oldest))
-				output.Row(out, "files", fmt.Sprint(s.Files))
-				output.Row(out, "size", input.FormatSize(float64(s.Bytes))+" of "+input.FormatSize(float64(s.BytesMax)))
-			})
+			s.Entries, s.Files, s.Bytes, s.BytesMax = s.Entries+stats.Entries, s.Files+stats.Segments, s.Bytes+stats.Bytes, s.BytesMax+stats.BytesMax
+			oldest = min(oldest, stats.Oldest)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if oldest != claim.Never {
+			s.Oldest = oldest.Std().Format(time.RFC3339)
+		}
+		return jc.out.Write(sys.Stdout, s, func(out io.Writer) {
+			output.Row(out, "entries", fmt.Sprint(s.Entries))
+			output.Row(out, "oldest", output.OrDash(s.Oldest))
+			output.Row(out, "files", fmt.Sprint(s.Files))
+			output.Row(out, "size", input.FormatSize(float64(s.Bytes))+" of "+input.FormatSize(float64(s.BytesMax)))
 		})
 	}
 	return cmd
@@ -139,22 +162,24 @@ func newJournalList(sys *system.System) *cobra.Command {
 		if limit < 0 {
 			return exit.Usagef("--limit must not be negative, but is %d", limit)
 		}
-		return jc.withJournal(cmd, func(j *journal.Journal) error {
-			entries := []journalEntry{}
+		entries := []journalEntry{}
+		err := jc.read(cmd, func(j *journal.Journal) error {
 			for r, err := range j.All(0) {
-				if err != nil {
+				if err != nil || limit > 0 && len(entries) == limit {
 					return err
 				}
-				if entries = append(entries, entryOf(&r)); len(entries) == limit {
-					break
-				}
+				entries = append(entries, entryOf(&r))
 			}
-			return jc.out.Write(sys.Stdout, entries, func(out io.Writer) {
-				output.Row(out, "TIME", "TENANT", "CONSUMER", "EVENT ID", "ATTEMPT", "KEY", "REQUEST")
-				for _, e := range entries {
-					output.Row(out, e.Time, fmt.Sprint(e.Tenant), output.Plain(e.Consumer), output.Plain(e.EventID), e.Attempt, output.OrDash(output.Plain(e.KeyID)), output.OrDash(output.Plain(e.RequestID)))
-				}
-			})
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return jc.out.Write(sys.Stdout, entries, func(out io.Writer) {
+			output.Row(out, "TIME", "TENANT", "CONSUMER", "EVENT ID", "ATTEMPT", "KEY", "REQUEST")
+			for _, e := range entries {
+				output.Row(out, e.Time, fmt.Sprint(e.Tenant), output.Plain(e.Consumer), output.Plain(e.EventID), e.Attempt, output.OrDash(output.Plain(e.KeyID)), output.OrDash(output.Plain(e.RequestID)))
+			}
 		})
 	}
 	return cmd

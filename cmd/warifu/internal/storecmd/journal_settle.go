@@ -76,49 +76,58 @@ func (jc *journalCommand) settle(ctx context.Context, c *config.Config) (err err
 	engine := workers.New(make(chan error, workers.ExitedBuffer))
 	engine.Start("store", store.Run)
 	defer func() { err = errors.Join(err, engine.Stop(), store.Close()) }()
-	j, err := jc.open(c)
-	if err != nil {
+	storeID := ""
+	if store.Database != nil {
+		if storeID, err = store.Database.ID(ctx); err != nil {
+			return c.Target().WrapError("open", err)
+		}
+	}
+	done, opened := settleReport{Runs: map[string]int64{}}, false
+	err = jc.each(c, func(cfg journal.Config) (*journal.Journal, error) { return journal.OpenFor(cfg, storeID) }, func(j *journal.Journal) error {
+		opened = true
+		return done.reconcile(ctx, j, store, configured)
+	})
+	if !opened {
 		return err
 	}
-	defer func() { err = errors.Join(err, j.Close()) }()
-	done, err := jc.reconcileAll(ctx, j, store, configured)
 	return errors.Join(err, jc.out.Write(jc.sys.Stdout, done, done.table)) // report partial progress after an error too
 }
 
 // endOfTime is later than every journal entry, even if the server's clock was ahead.
 var endOfTime = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// reconcileAll reconciles the whole journal under the current consumer policies.
-func (jc *journalCommand) reconcileAll(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) (settleReport, error) {
+// reconcile reconciles a whole journal under the current consumer policies, and adds it to the report.
+func (s *settleReport) reconcile(ctx context.Context, j *journal.Journal, store *stores.Store, configured *tenant.Table) error {
 	known, err := store.Registry.Load(ctx, 0)
 	if err != nil {
-		return settleReport{}, fmt.Errorf("load the policies: %w", err)
+		return fmt.Errorf("load the policies: %w", err)
 	}
 	rows, err := tenant.NewRows(configured)
 	if err != nil {
-		return settleReport{}, err
+		return err
 	}
 	rows.Merge(&known) // errors are ignored: a consumer with an invalid row just gets strict digest matching
 	table := rows.Table()
-	s, err := settle.New(settle.Config{
+	settler, err := settle.New(settle.Config{
 		Journal: j, Store: store, Registry: store.Registry, Lenient: stores.Lenient(func() *tenant.Table { return table }),
-		Clock: func() time.Time { return endOfTime }, Pause: backoff.Sleep, // do not wait for clients to report their own runs
+		Configured: stores.Configured(configured),
+		Clock:      func() time.Time { return endOfTime }, Pause: backoff.Sleep, // do not wait for clients to report their own runs
 	})
 	if err != nil {
-		return settleReport{}, err
+		return err
 	}
-	_, err = s.Once(ctx)
-	stats := s.Stats()
-	done := settleReport{Files: stats.Files, Findings: stats.Findings, Runs: map[string]int64{}}
+	_, err = settler.Once(ctx)
+	stats := settler.Stats()
+	s.Files, s.Findings = s.Files+stats.Files, s.Findings+stats.Findings
 	for outcome, runs := range stats.Settled {
 		if runs > 0 {
-			done.Runs[claim.Settlement(outcome).String()] = runs
+			s.Runs[claim.Settlement(outcome).String()] += runs
 		}
 	}
-	return done, err
+	return err
 }
 
-func (s settleReport) table(out io.Writer) {
+func (s *settleReport) table(out io.Writer) {
 	output.Row(out, "files", strconv.FormatInt(s.Files, 10))
 	for outcome := range claim.Settlement(claim.Settlements) {
 		if n := s.Runs[outcome.String()]; n > 0 {
