@@ -89,6 +89,7 @@ services:
       migrate: { condition: service_completed_successfully }
     command: ["serve", "--config", "/etc/warifu/warifu.yaml", "--listen", "0.0.0.0:8080", "--insecure-listen", "--store", "cockroach://root@node1:26257,node2:26257,node3:26257/warifu?sslmode=disable"]
     configs: [{ source: warifu, target: /etc/warifu/warifu.yaml }]
+    volumes: [journals:/data] # the servers' records of unprotected runs
     ports: ["127.0.0.1:8081:8080"]
   replica2:
     <<: *warifu
@@ -96,6 +97,7 @@ services:
       migrate: { condition: service_completed_successfully }
     command: ["serve", "--config", "/etc/warifu/warifu.yaml", "--listen", "0.0.0.0:8080", "--insecure-listen", "--store", "cockroach://root@node2:26257,node3:26257,node1:26257/warifu?sslmode=disable"]
     configs: [{ source: warifu, target: /etc/warifu/warifu.yaml }]
+    volumes: [journals:/data]
     ports: ["127.0.0.1:8082:8080"]
 
 configs:
@@ -110,3 +112,4 @@ volumes:
   node1: {}
   node2: {}
   node3: {}
+  journals: {}

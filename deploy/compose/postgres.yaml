@@ -26,6 +26,7 @@ x-server: &server
     migrate: { condition: service_completed_successfully }
   restart: unless-stopped
   stop_grace_period: 60s # must exceed drain_delay plus shutdown_timeout
+  volumes: ["journals:/data"] # the servers' records of unprotected runs
   environment:
     <<: *store
     WARIFU_LISTEN: "0.0.0.0:8080"
@@ -83,3 +84,4 @@ services:
 
 volumes:
   database: {}
+  journals: {}

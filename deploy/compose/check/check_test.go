@@ -5,6 +5,7 @@ package check
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,6 +63,10 @@ func checkHardened(t *testing.T, name string, s *types.ServiceConfig) {
 	}
 	if !s.ReadOnly || len(s.CapDrop) != 1 || s.CapDrop[0] != "ALL" || len(s.SecurityOpt) == 0 {
 		t.Errorf("%s: want a read-only root, cap_drop [ALL] and a security_opt", name)
+	}
+	kept := slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Source != "" && v.Target == "/data" })
+	if len(s.Ports) > 0 && !kept {
+		t.Errorf("%s has no named volume at /data, so its journal ends with the container", name)
 	}
 }
 

@@ -123,12 +123,15 @@ func testJournal(t *testing.T, c *controlplane.Cluster) { //nolint:thelper // a 
 		"--set=extraVolumeMounts[0].name=vault,extraVolumeMounts[0].mountPath=/vault")
 	r.Create(t, r.api+"/serviceaccounts", "shared", object{})
 	r.createSecret(t, "database", object{"url": testdb.Database(t)})
-	r.upgrade(t, "--set=autoscaling.enabled=true")
+	r.upgrade(t, "--set=autoscaling.enabled=true,journal.enabled=false")
 	r.bootstrap(t)
+	mounts := r.running()[0].Spec.Containers[0].VolumeMounts
+	if !slices.ContainsFunc(mounts, func(m struct{ Name, MountPath, SubPath string }) bool { return m.MountPath == "/data" }) {
+		t.Errorf("mounts = %+v, want a writable /data for the journal", mounts)
+	}
 
-	t.Log("the journal can be enabled later, and survives an upgrade and an uninstall")
-	r.values = append(r.values, "--set=journal.enabled=true")
-	r.upgrade(t)
+	t.Log("by default, the journal survives an upgrade and an uninstall")
+	r.upgrade(t, "--set=autoscaling.enabled=true")
 	r.firstClaim(t)
 	r.bumpChart(t)
 	r.upgrade(t, "--set=image.tag=v2,podLabels.team=payments")

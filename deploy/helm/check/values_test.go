@@ -16,7 +16,6 @@ func TestRejectsUnsafeValues(t *testing.T) {
 		{"embedded", "replicas=2", "replicas"},
 		{"embedded", "replicaCount=1", "replicaCount"},
 		{"embedded", "autoscaling.enabled=true", "autoscaling"},
-		{"embedded", "journal.enabled=true", "journal"},
 		{"embedded", "database.existingSecret=database", "database"},
 		{"embedded", "persistence.enabled=false", "persistence"},
 		{"embedded", "persistence.size=20m", "size"},
@@ -38,7 +37,6 @@ func TestRejectsUnsafeValues(t *testing.T) {
 		{"sql", "keys.existingSecret=", "keys.existingSecret"},
 		{"sql", "settings.store=pebble:/tmp", "settings.store"},
 		{"sql", "settings.journal=/tmp", "settings.journal"},
-		{"sql", "autoscaling.enabled=true,journal.enabled=true", "journal.enabled"},
 		{"sql", "autoscaling.enabled=true,replicas=7", "maxReplicas"},
 		{"sql", "serviceAccount.existingName=a,serviceAccount.annotations.role=b", "serviceAccount.annotations"},
 	} {

@@ -82,9 +82,10 @@ autoscaling:
   maxReplicas: 6
   cpuPercent: 60
 
-# A volume per server for the fail-open journal. Its size and class cannot be changed later.
+# A volume per server on a database, for its fail-open journal. Its size and class cannot be changed
+# later. Without it, the journal is in an emptyDir and ends with the pod.
 journal:
-  enabled: false
+  enabled: true
   size: 1Gi
   storageClass: ""
 

@@ -215,6 +215,10 @@ func checkDatabaseServers(t *testing.T, w *workspace, ns *namespace, name, image
 	}
 	m := mountVolumes(t, ns, &pod.Spec)
 	m.checkConfigLoads(t, w)
+	mounted := slices.ContainsFunc(pod.Spec.Containers[0].VolumeMounts, func(v struct{ Name, MountPath, SubPath string }) bool { return v.MountPath == "/data" })
+	if !mounted || m.config["journal"] != m.path("/data/journal") {
+		t.Errorf("%s keeps its journal in %q, want it on a volume", name, m.config["journal"])
+	}
 	return m
 }
 

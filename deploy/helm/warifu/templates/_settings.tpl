@@ -6,11 +6,9 @@ drain_delay: {{ .drainDelaySeconds }}s
 shutdown_timeout: {{ .shutdownTimeoutSeconds }}s
 {{- if eq .store "sql" }}
 store_file: {{ .database.urlFile | default (print "/run/warifu/store/" .database.key) | quote }}
+journal: /data/journal
 {{- else }}
 data: /data/store
-{{- end }}
-{{- if .journal.enabled }}
-journal: /data/journal
 {{- end }}
 {{- if .tls.insecure }}
 insecure_listen: true

@@ -8,7 +8,7 @@ metadata:
 spec:
   scaleTargetRef:
     apiVersion: apps/v1
-    kind: Deployment
+    kind: {{ ternary "StatefulSet" "Deployment" (not (empty .Values.journal.enabled)) }}
     name: {{ include "warifu.name" . }}
   minReplicas: {{ .Values.replicas | default 2 }}
   maxReplicas: {{ .Values.autoscaling.maxReplicas }}

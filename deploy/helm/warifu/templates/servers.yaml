@@ -34,7 +34,7 @@ spec:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   {{- end }}
-  {{- if .Values.journal.enabled }}
+  {{- if and $stateful (not $embedded) }}
   {{- /* This field is immutable, so it must not carry the chart's version label. */}}
   volumeClaimTemplates:
     - apiVersion: v1
@@ -114,10 +114,8 @@ spec:
           {{- end }}
           volumeMounts:
             {{- include "warifu.secretMounts" $secrets | trim | nindent 12 }}
-            {{- if $stateful }}
             - name: {{ ternary "data" "journal" $embedded }}
               mountPath: /data
-            {{- end }}
             {{- if .Values.maintenance }}
             - name: scratch
               mountPath: /scratch
@@ -131,6 +129,9 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: {{ .Values.persistence.existingClaim | default (print $name "-data") | quote }}
+        {{- else if not $stateful }}
+        - name: journal
+          emptyDir: {}
         {{- end }}
         {{- if .Values.maintenance }}
         - name: scratch

@@ -21,9 +21,6 @@
     {{- end }}
   {{- end }}
   {{- if .autoscaling.enabled }}
-    {{- if .journal.enabled }}
-      {{- fail "autoscaling cannot be used with journal.enabled, because a removed server's journal is not reconciled" }}
-    {{- end }}
     {{- if lt (int .autoscaling.maxReplicas) (int .replicas) }}
       {{- fail "autoscaling.maxReplicas must be at least replicas" }}
     {{- end }}
@@ -34,7 +31,7 @@
     "data" "use persistence"
     "drain_delay" "use drainDelaySeconds"
     "insecure_listen" "use tls.insecure"
-    "journal" "use journal.enabled"
+    "journal" "the chart puts it on a volume; see journal.enabled"
     "listen" "use service.port"
     "log_hash_key_file" "use keys.existingSecret"
     "metrics_listen" "metrics are always on port 9090"

@@ -18,7 +18,7 @@ locals {
       page_token_key_file = "/run/warifu/keys/page-token"
       log_hash_key_file   = "/run/warifu/keys/log-hash"
     },
-    local.sql ? { store_file = "/run/warifu/store/url" } : { data = "/data/store" },
+    local.sql ? { store_file = "/run/warifu/store/url", journal = "/data/journal" } : { data = "/data/store" },
     var.tls == "off" ? { insecure_listen = "true" } : {
       tls_cert_file                      = "/run/warifu/tls/tls.crt"
       tls_key_file                       = "/run/warifu/tls/tls.key"

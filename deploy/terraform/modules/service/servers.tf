@@ -234,12 +234,9 @@ resource "kubernetes_deployment_v1" "servers" {
             mount_path = "/etc/warifu"
             read_only  = true
           }
-          dynamic "volume_mount" {
-            for_each = local.sql ? [] : ["data"]
-            content {
-              name       = volume_mount.value
-              mount_path = "/data"
-            }
+          volume_mount {
+            name       = local.sql ? "journal" : "data"
+            mount_path = "/data"
           }
           dynamic "volume_mount" {
             for_each = setunion(keys(local.secrets), local.sql ? ["store"] : []) # a sidecar may provide store
@@ -254,6 +251,22 @@ resource "kubernetes_deployment_v1" "servers" {
           name = "config"
           config_map {
             name = kubernetes_config_map_v1.settings.metadata[0].name
+          }
+        }
+        dynamic "volume" {
+          for_each = local.sql ? ["journal"] : []
+          content {
+            name = volume.value
+            dynamic "persistent_volume_claim" {
+              for_each = var.journal_claim[*]
+              content {
+                claim_name = persistent_volume_claim.value
+              }
+            }
+            dynamic "empty_dir" {
+              for_each = var.journal_claim == null ? [true] : []
+              content {}
+            }
           }
         }
         # 0440 and fs_group: the server refuses secrets that others can read.

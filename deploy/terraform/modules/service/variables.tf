@@ -135,6 +135,12 @@ variable "storage" {
   default = {}
 }
 
+variable "journal_claim" {
+  description = "Name of a ReadWriteMany PersistentVolumeClaim for the journals of servers on a database. Its file system must support flock across nodes. By default, each journal is in an emptyDir."
+  type        = string
+  default     = null
+}
+
 variable "settings" {
   description = "Additional server settings, such as log_level. `warifu config print` lists them. Secrets and settings that this module manages are rejected."
   type        = map(string)
@@ -146,7 +152,7 @@ variable "settings" {
       "drain_delay", "shutdown_timeout", "tls_cert_file", "tls_key_file", "tls_client_ca_file", "page_token_key_file",
       "log_hash_key_file", "seal_key_files", "webhook_secret_file", "oidc_client_secret_file", "tenants",
     ])) == 0
-    error_message = "settings contains a key that this module manages or does not support. Use the module's variables for listeners, the store, shutdown, TLS and key files, and `warifu apply` for tenants. journal is not configurable, and tls_client_ca_file would block the kubelet's probes."
+    error_message = "settings contains a key that this module manages or does not support. Use the module's variables for listeners, the store, the journal, shutdown, TLS and key files, and `warifu apply` for tenants. tls_client_ca_file would block the kubelet's probes."
   }
   validation {
     condition     = alltrue([for name in keys(var.settings) : can(regex("^[a-z][a-z0-9_]*$", name))])
