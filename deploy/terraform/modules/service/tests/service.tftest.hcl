@@ -295,3 +295,19 @@ run "two_sources_of_store_url" {
   }
   expect_failures = [var.store_url_secret]
 }
+
+run "servers_share_the_journal_claim" {
+  command = plan
+  variables {
+    store            = "postgres"
+    store_url_secret = { name = "warifu-store", key = "url" }
+    journal_claim    = "journals"
+  }
+  assert {
+    condition = one([
+      for v in kubernetes_deployment_v1.servers[0].spec[0].template[0].spec[0].volume : v.persistent_volume_claim[0].claim_name
+      if v.name == "journal" && length(v.empty_dir) == 0
+    ]) == "journals"
+    error_message = "the journal's volume must be the claim"
+  }
+}
