@@ -45,6 +45,7 @@ var onlineCommands = []operatorCommand{
 	{line: "usage"},
 	{line: "audit list"},
 	{line: "findings list"},
+	{line: "findings unprotected"},
 	{line: "findings assign 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 --to nobody {why}", code: 5},
 	{line: "findings resolve 5f0c2a9e7b3d4c18a6e1f4b2d8c07a35 {why}", code: 5},
 	{line: "consumers put {full} --retention {n}0d {why}"},

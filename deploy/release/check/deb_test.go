@@ -99,7 +99,8 @@ func (m *machine) startService(t *testing.T) shell {
 	unit := readFile(t, m.root, "usr/lib/systemd/system/warifu.service")
 	address := net.JoinHostPort("127.0.0.1", subprocess.MustFreePort(t))
 	words := append(strings.Fields(find(t, `\nExecStart=(.*)`, unit)), "--listen", address, "--metrics-listen", "127.0.0.1:0")
-	server := subprocess.MustStart(t, m.as(t, find(t, `\nUser=(.*)`, unit)).command(words[0], words[1:]...))
+	state := "STATE_DIRECTORY=/var/lib/" + find(t, `\nStateDirectory=(.*)`, unit) // as systemd sets it
+	server := subprocess.MustStart(t, m.as(t, find(t, `\nUser=(.*)`, unit)).withEnv(state).command(words[0], words[1:]...))
 	server.MustAwaitOutput(t, `\bready\b`)
 	return m.as(t, "root").withEnv("WARIFU_URL=http://" + address)
 }

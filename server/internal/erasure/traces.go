@@ -84,7 +84,12 @@ func (s *Service) redactFindings(ctx context.Context, e *event, until claim.Time
 
 // eachRedaction passes to the callback the writes that would remove the event from findings.
 func (s *Service) eachRedaction(ctx context.Context, e *event, until claim.Time, visit func(registry.Write[registry.Finding]) error) error {
-	q := registry.FindingQuery{Scope: registry.Of(e.Tenant), Limit: registry.PageMax}
+	// The platform holds the findings of a tenant that the configuration file defines.
+	return errors.Join(s.eachRedactionIn(ctx, registry.Of(e.Tenant), e, until, visit), s.eachRedactionIn(ctx, registry.Installation(), e, until, visit))
+}
+
+func (s *Service) eachRedactionIn(ctx context.Context, scope registry.Scope, e *event, until claim.Time, visit func(registry.Write[registry.Finding]) error) error {
+	q := registry.FindingQuery{Scope: scope, Limit: registry.PageMax}
 	for range pagesMax {
 		page, err := s.cfg.Registry.Findings(ctx, q)
 		if err != nil {

@@ -80,7 +80,7 @@ var Groups = []Group{
 		{"quota_in_doubt", "default per-tenant limit on in-doubt claims (0 = unlimited)", "0", "0"},
 	}},
 	{"Fail-open journal", []Setting{
-		{"journal", "directory where this server alone records unprotected runs, preferably not on the store's volume; with off, FAIL_OPEN consumers fail closed; empty means DATA/journal for the embedded store and off otherwise", "", ""},
+		{"journal", "directory that records unprotected runs, which servers on a database can share; with off, FAIL_OPEN consumers fail closed; empty means DATA/journal for the embedded store, and otherwise journals in $STATE_DIRECTORY, $XDG_STATE_HOME/warifu, ~/.local/state/warifu or ./warifu-data", "", ""},
 		{"journal_size", "size limit of the journal; when it is full, FAIL_OPEN consumers fail closed", "64MiB", "64MiB"},
 		{"journal_grace", "how long clients have to reconcile their unprotected runs before the server does (at least 1s); a half-full journal is reconciled sooner", "10m", "10m"},
 	}},

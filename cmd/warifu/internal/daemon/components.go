@@ -76,10 +76,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	d.openNotifier(comps, store, owner)
 	err = d.openBackups(comps, store)
 	if err == nil {
-		err = d.openJournal(comps)
-	}
-	if err == nil {
-		err = d.openReconciler(comps, store)
+		err = d.openJournal(comps, store, configured)
 	}
 	if err != nil {
 		return nil, errors.Join(err, comps.close())
