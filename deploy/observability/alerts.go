@@ -212,7 +212,7 @@ func alerts() []alert {
 		{
 			name: "WarifuRestored", expr: rose("warifu_registry_restored_total", 10*time.Minute), severity: page, runbook: "restore",
 			summary:     "the store reverted to an earlier state",
-			description: "Events processed since that state look new. Unless 'warifu restore status' shows an open mark, run 'warifu restore mark' now.",
+			description: "Events processed since that state look new, so servers hold them back. Run 'warifu restore status'.",
 		},
 		{
 			name: "WarifuHistoryLost", severity: page, runbook: "failover",

@@ -49,6 +49,7 @@ type Tracker struct {
 type snapshot struct {
 	history  history
 	at       claim.Time // 0 before the first heartbeat
+	since    claim.Time // the first of this server's heartbeats after its last outage
 	failures int64      // Tracker.failures before the heartbeat
 }
 
@@ -91,16 +92,25 @@ func (t *Tracker) Heartbeat(ctx context.Context) error {
 	return err
 }
 
+// UpFor returns how long this server has been able to write to the store, or 0 during an outage.
+func (t *Tracker) UpFor() time.Duration {
+	s := t.known.Load()
+	if s.failures != t.failures.Load() {
+		return 0
+	}
+	return s.at.Sub(s.since)
+}
+
 // next returns the snapshot of a heartbeat at now.
 func (s *snapshot) next(stored []period, now claim.Time, failures int64) *snapshot {
-	periods := slices.Concat(s.history, stored)
+	periods, since := slices.Concat(s.history, stored), now
 	switch {
 	case s.upUntil(now, failures):
-		periods = append(periods, period{s.at, now})
+		periods, since = append(periods, period{s.at, now}), s.since
 	case s.at == 0 || failures == s.failures: // a start, or the end of a pause
 		periods = append(periods, period{now, now})
 	}
-	return &snapshot{history: union(periods, now), at: now, failures: failures}
+	return &snapshot{history: union(periods, now), at: now, since: since, failures: failures}
 }
 
 // upUntil reports whether this server has seen no sign of an outage since the snapshot.

@@ -83,6 +83,9 @@ func TestFailedReportsCountAsAnOutageUnlessOneRecordIsTheCause(t *testing.T) {
 			_, _ = store.Transition(t.Context(), []claim.Transition{{Kind: claim.Release, Key: req.Key}})
 			clock.Advance(heartbeatInterval)
 		}
+		if down := tracker.UpFor() < Grace; down != want {
+			t.Errorf("%v: up for %v, want an outage: %v", cause, tracker.UpFor(), want)
+		}
 		if got := found[0].Record.InGrace(found[0].Now); got != want {
 			t.Errorf("%v: in grace = %v, want %v", cause, got, want)
 		}

@@ -14,7 +14,7 @@ import (
 const staleRetryAfter = time.Second
 
 var errStale = fault.New(warifuv1.Reason_REASON_STORE_UNAVAILABLE,
-	"this server's tenant and key cache is older than directory_max_age and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(staleRetryAfter)
+	"this server's tenant and key cache is out of date and may hold revoked keys; nothing was applied; retry on another server or after retry_after").After(staleRetryAfter)
 
 // Fresh rejects API keys from the registry while the key cache is stale, because they may have been
 // revoked. Keys from the configuration file still work. It must follow Authenticate.

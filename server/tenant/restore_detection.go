@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
 
@@ -40,14 +41,24 @@ func (s *Syncer) repeatFailedCheck(ctx context.Context) {
 	}
 }
 
-// recordRestore counts a detected restore and has writeBack raise a finding. It sets no mark,
-// because lost registry changes do not prove that claims were lost.
+// LostChange is a change that this server had loaded, and that the registry no longer has.
+type LostChange struct {
+	ID registry.ID
+	At claim.Time
+}
+
+// LatestLoss returns the change that revealed the latest restore, or nil. Each restore has its own
+// pointer. Claims were probably lost too, so the caller should set a restore mark.
+func (s *Syncer) LatestLoss() *LostChange { return s.latestLoss.Load() }
+
+// recordRestore counts a detected restore and has writeBack raise a finding.
 func (s *Syncer) recordRestore(ctx context.Context, lost checkpoint) {
-	s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; run 'warifu restore mark' unless the servers have set a mark",
+	s.cfg.Logger.WarnContext(ctx, "the registry lost a change that this server had loaded, so the store was restored; see 'warifu restore status'",
 		slog.Int64("revision", int64(s.position.revision)), slog.Int64("missing", int64(lost.revision)))
 	s.unchecked = checkpoint{} // so that the same restore is not reported again
 	s.restores.Add(1)
 	s.unreported.Store(&lost)
+	s.latestLoss.Store(&LostChange{ID: lost.change, At: lost.at})
 }
 
 // raiseRestoreFinding stores the finding for a detected restore, if there is one. Its IDs derive
@@ -61,7 +72,7 @@ func (s *Syncer) raiseRestoreFinding(ctx context.Context) error {
 		sum := sha256.Sum256(fmt.Appendf(nil, "warifu/restored/%s/%d/%s", what, lost.revision, lost.change))
 		return registry.ID(sum[:len(registry.ID{})])
 	}
-	details := fmt.Appendf(nil, `{"missing_change_at_us":%d,"missing_revision":%d,"next":"warifu restore mark --reason ..., unless a mark is open"}`, lost.at, lost.revision)
+	details := fmt.Appendf(nil, `{"missing_change_at_us":%d,"missing_revision":%d,"next":"warifu restore status"}`, lost.at, lost.revision)
 	_, err := s.cfg.Registry.Apply(ctx, registry.Change{ID: id("change"), Findings: []registry.Write[registry.Finding]{registry.Put(registry.Finding{
 		ID: id("finding"), Kind: restoredKind, State: registry.FindingOpen, Details: details,
 	})}})

@@ -32,6 +32,8 @@ const (
 	// AgeMaxMin is the smallest allowed SyncConfig.AgeMax. It keeps one slow or failed Load from
 	// making the cache count as stale.
 	AgeMaxMin = 10 * time.Second
+	// blindMax is how long Loads may fail while the store works. It allows for several slow Loads.
+	blindMax = 3 * LoadTimeoutMax
 	// historyTimeout limits a check for a restore, because the check delays the next Load.
 	historyTimeout = time.Second
 	// invalidRowLogsMax limits the invalid rows that are logged per Load.
@@ -60,6 +62,8 @@ type SyncConfig struct {
 	// AgeMax is the cache age beyond which Stale returns true. It is 0 for no limit, or at least
 	// AgeMaxMin.
 	AgeMax time.Duration
+	// StoreUpFor returns how long this server has been able to write to the store. It may be nil.
+	StoreUpFor func() time.Duration
 	// Rand returns values in [0, 1) for jitter. Default: rand.Float64.
 	Rand func() float64
 	// OnChange receives each Load's result before requests see it. The result holds all rows if its
@@ -77,7 +81,7 @@ type SyncConfig struct {
 // last used. Create one with NewSyncer. It is safe for concurrent use.
 //
 // A failed Load leaves the cache unchanged. Keys therefore keep working during a store outage, even
-// if they are revoked meanwhile. AgeMax can limit that time.
+// if they are revoked meanwhile. AgeMax can limit that time. Without an outage, blindMax does.
 //
 // A Syncer detects a restore from a backup and drops the cached rows that the backup lacks. Key
 // revocations and aliases are the exception: they stay in effect and are written back to the registry.
@@ -89,6 +93,7 @@ type Syncer struct {
 
 	revocations  *revocations
 	unreported   atomic.Pointer[checkpoint] // a lost change that has no finding yet
+	latestLoss   atomic.Pointer[LostChange]
 	writeBackDue chan struct{}
 
 	loads, loadFailures, seenFailures, restores atomic.Int64
@@ -199,8 +204,16 @@ func (s *Syncer) age(now time.Time) time.Duration {
 	return now.Sub(s.createdAt)
 }
 
-// Stale reports whether the cache is older than AgeMax. now must come from Clock.
-func (s *Syncer) Stale(now time.Time) bool { return s.cfg.AgeMax > 0 && s.age(now) > s.cfg.AgeMax }
+// Stale reports whether the cache is too old to trust its keys. During an outage only AgeMax counts,
+// because a revoked key can then read nothing, and fail-open consumers need theirs. now must come
+// from Clock.
+func (s *Syncer) Stale(now time.Time) bool {
+	age := s.age(now)
+	if s.cfg.AgeMax > 0 && age > s.cfg.AgeMax {
+		return true
+	}
+	return age > blindMax && s.cfg.StoreUpFor != nil && s.cfg.StoreUpFor() > blindMax
+}
 
 // SyncStats holds a Syncer's metrics.
 type SyncStats struct {

@@ -158,3 +158,22 @@ func TestFirstLoadTakesEffectBeforeRunAndIsNotRepeated(t *testing.T) {
 		}
 	}, func(*syncFixture) {})
 }
+
+func TestCacheIsStaleByDefaultIfLoadsKeepFailingWithoutAnOutage(t *testing.T) {
+	t.Parallel()
+	for upFor, want := range map[time.Duration]bool{0: false, time.Second: false, time.Hour: true} {
+		withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { cfg.StoreUpFor = func() time.Duration { return upFor } }, func(w *syncFixture) {
+			w.addShop()
+			w.wait(time.Minute)
+			w.registry.withLock(func() { w.registry.mu.loadErr = registry.ErrInvalid })
+			w.wait(blindMax - 2*IntervalDefault)
+			if w.sync.Stale(time.Now()) {
+				t.Errorf("store up for %v: Stale = true before the limit", upFor)
+			}
+			w.wait(3 * IntervalDefault)
+			if got := w.sync.Stale(time.Now()); got != want {
+				t.Errorf("store up for %v: Stale = %v, want %v", upFor, got, want)
+			}
+		})
+	}
+}

@@ -14,7 +14,7 @@ import (
 
 func TestLossyFailoverHoldsBackPaymentsWhileFailOpenConsumersContinue(t *testing.T) {
 	t.Parallel()
-	inst := newReplicatedInstallation(t, false, func(h *host) { h.set("journal", h.journalDir()) })
+	inst := newReplicatedInstallation(t, false)
 	inst.change("consumers", "put", "payments", "--tenant", "acme", "--on-lease-loss", "HOLD")
 	inst.change("consumers", "put", "emails", "--tenant", "acme", "--on-unavailable", "FAIL_OPEN")
 	key := inst.issueKey("create", "--tenant", "acme", "--scope", "claim")

@@ -53,6 +53,38 @@ func TestLossyRestoreInPlaceSetsTheMark(t *testing.T) {
 	}
 }
 
+// The tables stay the same, so the store notices nothing. That is the case for any restore on CockroachDB.
+func TestRestoreThatOnlyTheRegistryRevealsSetsTheMark(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t)
+	inst := newInstallation(t, db.url, 1)
+	server := inst.bootstrapAndStart()[0]
+	inst.change("tenants", "create", "acme")
+	key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+	acks := &ackLedger{t: t, clients: []*tenantClient{server.clientWithKey(key)}}
+	awaitGrants(acks.clients)
+	tables := []string{"claims", "registry_rows", "registry_audit", "registry_meta"}
+	var deletes string
+	dumpArgs := []string{"--data-only", db.url}
+	for _, table := range tables {
+		deletes += "DELETE FROM " + table + ";\n"
+		dumpArgs = append(dumpArgs, "--table", table)
+	}
+	dump, err := db.database.Run(t.Context(), nil, "pg_dump", dumpArgs...)
+	noError(t, err)
+	for range 10 {
+		acks.process(t.Context())
+	}
+	inst.change("tenants", "create", "lost")
+
+	poll.EventuallyNoError(t, "the restore", func() error {
+		_, err := db.database.Run(t.Context(), append([]byte(deletes), dump...), "psql", "--single-transaction", "--set=ON_ERROR_STOP=1", "--file=-", db.url)
+		return err
+	})
+	inst.operatorAt(server).awaitOpenMark()
+	acks.wantRestored()
+}
+
 // The dump lacks nothing, but the server cannot know that, so it sets a restore mark. An event from
 // before the restore gets RESTORED until an operator withdraws the mark.
 func TestEventsWaitAfterACompleteDumpUntilTheMarkIsWithdrawn(t *testing.T) {

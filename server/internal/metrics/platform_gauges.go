@@ -50,7 +50,7 @@ func directoryGauges() []scrapedMetric {
 		newGauge("warifu_directory_faulty_rows", "Invalid registry rows that this server skips.", func(s *snapshot) float64 { return float64(s.synced.FaultyRows) }),
 		newCounter("warifu_directory_loads_total", "Reloads of the tenant and key cache, including failed ones.", func(s *snapshot) float64 { return float64(s.synced.Loads) }),
 		newCounter("warifu_directory_load_failures_total", "Failed reloads of the tenant and key cache.", func(s *snapshot) float64 { return float64(s.synced.LoadFailures) }),
-		newCounter("warifu_registry_restored_total", "Times the registry reverted to an earlier state, as after a restore. Run 'warifu restore mark' unless the servers have set a mark.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
+		newCounter("warifu_registry_restored_total", "Times the registry reverted to an earlier state, as after a restore. Servers then set a restore mark.", func(s *snapshot) float64 { return float64(s.synced.Restores) }),
 		newCounter("warifu_directory_seen_failures_total", "Failed writes of API key last-used times.", func(s *snapshot) float64 { return float64(s.synced.SeenFailures) }),
 	}
 }

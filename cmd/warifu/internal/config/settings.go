@@ -36,7 +36,7 @@ var Groups = []Group{
 		{"public_path", "path prefix that a reverse proxy adds in front of this server, such as /warifu", "", ""},
 		{"docs", "serve the documentation at /docs/, without authentication", "true", "true"},
 		{"page_token_key_file", "file with a key of at least 16 bytes that signs page tokens; give all servers of a store the same key", "", ""},
-		{"directory_max_age", "reject API requests when the cache of tenants and keys is older than this (at least 10s); 0 keeps serving, so a revoked key works until the next reload", "0s", "0s"},
+		{"directory_max_age", "reject API requests when the cache of tenants and keys is older than this (at least 10s); 0 keeps serving during an outage of the store, and otherwise means 3m", "0s", "0s"},
 		{"max_connection_age", "make clients reconnect after half to all of this time, so that a load balancer can give work to new servers; at least 1s (0 = no limit)", "30s", "30s"},
 		{"streams", "let busy clients send their calls on WebSockets, which cost less CPU than HTTP requests; a load balancer cannot log or limit those calls", "true", "true"},
 		{"drain_delay", "how long to keep serving after SIGTERM while /readyz fails", "0s", "5s"},

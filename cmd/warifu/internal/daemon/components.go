@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/workers"
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/uptime"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/server"
@@ -32,6 +33,7 @@ import (
 type components struct {
 	directory    *tenant.Directory
 	syncer       *tenant.Syncer
+	uptime       *uptime.Tracker
 	quotas       *quotas.Quotas
 	usageScan    *quotas.Census
 	losses       *lossReporter
@@ -51,7 +53,9 @@ type components struct {
 // openComponents creates the components without starting them. Until the syncer first reads the
 // registry, the tenant cache holds only the tenants of the configuration file.
 func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (*components, error) {
-	comps := &components{directory: tenant.NewDirectory(configured), store: store.Store}
+	up := uptime.New(store.Registry, d.log)
+	store.Store = up.Wrap(store.Store)
+	comps := &components{directory: tenant.NewDirectory(configured), uptime: up, store: store.Store}
 	owner := "server-" + uuid.New().String()
 	err := errors.Join(d.openEncryption(comps, store), d.openSyncer(comps, store, configured), d.openQuotas(comps, store, owner))
 	if err != nil {
@@ -61,7 +65,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	if err := d.openLeaseMonitor(comps, store, owner); err != nil {
 		return nil, err
 	}
-	comps.losses = &lossReporter{store: store.Database, alertOnly: d.config.OnHistoryLoss == config.HistoryLossAlert, log: d.log}
+	comps.losses = &lossReporter{store: store.Database, alertOnly: d.config.OnHistoryLoss == config.HistoryLossAlert, syncer: comps.syncer, log: d.log}
 	comps.admin = &server.Platform{
 		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
@@ -87,6 +91,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 func (d *daemon) openSyncer(comps *components, store *stores.Store, configured *tenant.Table) (err error) {
 	comps.syncer, err = tenant.NewSyncer(tenant.SyncConfig{
 		Registry: store.Registry, Directory: comps.directory, Configured: configured, Clock: d.sys.Now, Logger: d.log, AgeMax: d.config.DirectoryMaxAge,
+		StoreUpFor: comps.uptime.UpFor,
 		OnChange: func(c *registry.Changes) {
 			if comps.ring != nil {
 				comps.ring.Update(*c)
@@ -133,6 +138,7 @@ func (c *components) close() error {
 }
 
 func (c *components) start(loop *workers.Group) {
+	loop.Start("uptime", c.uptime.Run)
 	loop.Start("directory", c.syncer.Run)
 	loop.Start("lease monitor", c.leaseMonitor.Run)
 	if c.losses.store != nil {

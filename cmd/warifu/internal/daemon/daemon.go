@@ -25,7 +25,6 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 	"github.com/warifu/warifu/cmd/warifu/internal/workers"
 	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/uptime"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
@@ -139,8 +138,6 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 		return err
 	}
 	defer t.close()
-	up := uptime.New(store.Registry, d.log)
-	store.Store = up.Wrap(store.Store)
 	comps, err := d.openComponents(store, table)
 	if err != nil {
 		return err
@@ -175,8 +172,7 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	engine, loop, listeners := workers.New(exited), workers.New(exited), workers.New(exited)
 	engine.Start("store", store.Run)
 	// Before the first grant, which would otherwise seem to predate an outage. Run reports failures.
-	_ = up.Heartbeat(stop)
-	loop.Start("uptime", up.Run)
+	_ = comps.uptime.Heartbeat(stop)
 	loop.Start("server", srv.Run)
 	comps.start(loop)
 	public, err = d.withTLS(public, t)

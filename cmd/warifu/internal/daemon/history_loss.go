@@ -38,7 +38,10 @@ const heartbeatTimeout = 5 * time.Second
 type lossReporter struct {
 	store     *sqlstore.Store // nil for the embedded store, which cannot fail over
 	alertOnly bool            // set no mark
+	syncer    *tenant.Syncer
 	log       *slog.Logger
+
+	handled *tenant.LostChange // the last one that has its mark; only run uses it
 
 	count  atomic.Int64
 	latest atomic.Pointer[sqlstore.HistoryLoss]
@@ -87,7 +90,28 @@ func (r *lossReporter) resumeClaims(ctx context.Context) error {
 		}
 	}
 	r.store.AcknowledgeChange(change)
-	return nil
+	return r.markLostChange(ctx)
+}
+
+// markLostChange handles a restore that only the registry reveals, as on CockroachDB. It runs after
+// the store's own reports, whose marks know the lost interval.
+func (r *lossReporter) markLostChange(ctx context.Context) error {
+	lost := r.syncer.LatestLoss()
+	if lost == r.handled || len(r.store.HistoryLosses()) > 0 {
+		return nil
+	}
+	marks, err := tenant.ReadMarks(ctx, r.store.Registry())
+	if err != nil {
+		return err
+	}
+	now, err := r.store.ReadTime(ctx)
+	if err == nil && !marks.Mark.SetAfter(lost.At, now.Now) {
+		err = r.record(ctx, sqlstore.HistoryLoss{ID: "change/" + lost.ID.String(), Confirmed: true, Until: max(now.Now, lost.At), LastWrite: lost.At})
+	}
+	if err == nil {
+		r.handled = lost
+	}
+	return err
 }
 
 func (r *lossReporter) saveNotes(ctx context.Context, heartbeat bool) error {
