@@ -14,6 +14,7 @@ import (
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/plural"
 	"github.com/warifu/warifu/server/tenant"
+	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -69,7 +70,7 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	c := s.consequence(ctx, actor.tenant, row.Name, append(policyChangeNotes(before, &row), s.windowChangeNotes(ctx, before, &row)...))
 	c.Notes = append(c.Notes, s.failOpenNotes(ctx, &row)...)
 	was, is := s.consumerMessage(actor.declared(row.Tenant, row.Name)), s.consumerMessage(&row)
-	warnings := settingrisk.Consumer(was, is)
+	warnings := s.policyWarnings(ctx, &row, was, is)
 	if m.GetChange().GetDryRun() {
 		return &warifuv1.PutConsumerResponse{Consumer: is, Consequence: c, Warnings: warnings}, checkVersion(m.GetChange(), was.GetVersion())
 	}
@@ -85,6 +86,22 @@ func (s *tenantService) PutConsumer(ctx context.Context, m *warifuv1.PutConsumer
 	}
 	stored, err := s.readConsumer(ctx, row.Tenant, row.Name)
 	return afterCommit(&warifuv1.PutConsumerResponse{Consumer: stored, Consequence: c, Warnings: warnings}, err)
+}
+
+// policyWarnings treats a consumer that runs undeclared as one that has the default policy.
+func (a *Admin) policyWarnings(ctx context.Context, row *registry.Consumer, was, is *warifuv1.Consumer) []string {
+	if was != nil {
+		return settingrisk.Consumer(was, is)
+	}
+	if warnings := settingrisk.Consumer(&warifuv1.Consumer{}, is); len(warnings) > 0 && a.mayHaveRecords(ctx, row) {
+		return warnings
+	}
+	return nil
+}
+
+func (a *Admin) mayHaveRecords(ctx context.Context, row *registry.Consumer) bool {
+	page, err := a.cfg.Records.List(ctx, storage.List{Tenant: row.Tenant, Consumer: row.Name, Limit: 1})
+	return err != nil || len(page.Records) > 0 || page.Cursor != nil
 }
 
 // parsePolicy builds a consumer row from the request. If the consumer already has a row, the new

@@ -269,11 +269,8 @@ func (a *Admin) extensionJobs(ctx context.Context, before, row *registry.Consume
 	if unchanged || !slices.ContainsFunc(row.Raises, func(r registry.Raise) bool { return r.From < retention }) {
 		return nil
 	}
-	if before == nil { // most new consumers have no records, and a team file can declare thousands
-		page, err := a.cfg.Records.List(ctx, storage.List{Tenant: row.Tenant, Consumer: row.Name, Limit: 1})
-		if err == nil && len(page.Records) == 0 && page.Cursor == nil {
-			return nil
-		}
+	if before == nil && !a.mayHaveRecords(ctx, row) { // most new consumers have none, and a team file can declare thousands
+		return nil
 	}
 	return []registry.Write[registry.Job]{registry.Put(retainJob(registry.NewID(), row, true))}
 }

@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -103,6 +104,23 @@ func TestApplyAsksBeforeAnOmittedSettingWeakensAnything(t *testing.T) {
 	}
 	s.apply(file).Want(t, exit.OK, "no change", "")
 	s.apply(strings.Replace(file, "attempts_max: 3", "attempts_max: 2", 1)).Want(t, exit.OK, "applied 1 change", "")
+}
+
+func TestFirstPolicyNeedsConfirmationIfItWeakensARunningConsumer(t *testing.T) {
+	t.Parallel()
+	s := &applyFixture{workDir: newWorkDir(t)}
+	server := s.startDev()
+	s.setenv("WARIFU_URL="+server.url, "WARIFU_API_KEY_FILE="+s.path(operatorKeyFile))
+	s.warifu("once", "--api-key-file", s.path(teamKeyFile), "--consumer", "running", "--event-id", "e", "--", "true").Want(t, exit.OK, "", "")
+
+	put := func(name, window string) int {
+		return s.warifu("consumers", "put", name, "--tenant", "dev", "--redelivery-window", window, "--reason", "r").Code
+	}
+	applied := s.apply("consumers: [{name: running, redelivery_window: 1h}]", "--tenant", "dev").Code
+	got := []int{applied, put("running", "1h"), put("unused", "1h"), put("running", "72h")}
+	if want := []int{exit.Declined, exit.Declined, exit.OK, exit.OK}; !slices.Equal(got, want) {
+		t.Errorf("exit codes = %v, want %v", got, want)
+	}
 }
 
 func TestCommandsCreateOrRemoveNoPlatformKeyByAccident(t *testing.T) {

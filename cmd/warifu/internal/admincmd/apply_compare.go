@@ -158,7 +158,7 @@ func (a *applier) compareConsumers(ctx context.Context, tenant string, exists bo
 	}
 	var steps []*step
 	for i := range wanted {
-		s, err := a.compareConsumer(tenant, stored[wanted[i].Name], &wanted[i])
+		s, err := a.compareConsumer(ctx, tenant, exists, stored[wanted[i].Name], &wanted[i])
 		if err != nil {
 			return nil, err
 		}
@@ -187,7 +187,7 @@ func allConsumers(ctx context.Context, remote *client.Flags, api warifuv1connect
 
 // compareConsumer returns the step that creates or updates a consumer, or nil if it is up to date.
 // stored is nil if the server has no such consumer.
-func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, wanted *declaredConsumer) (*step, error) {
+func (a *applier) compareConsumer(ctx context.Context, tenant string, tenantExists bool, stored *warifuv1.Consumer, wanted *declaredConsumer) (*step, error) {
 	policy, err := wanted.Policy.message()
 	if err != nil {
 		return nil, err
@@ -201,6 +201,10 @@ func (a *applier) compareConsumer(tenant string, stored *warifuv1.Consumer, want
 		})
 		if len(s.Fields) == 0 {
 			return nil, nil
+		}
+	} else if tenantExists {
+		if s.warnings, err = declarationWarnings(ctx, &a.client, a.tenantAPI, tenant, wanted.Name, policy); err != nil {
+			return nil, err
 		}
 	}
 	setRequest(a, s, a.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{

@@ -119,8 +119,13 @@ func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Con
 		return err
 	}
 	next.Aliases = stored.GetAliases()
-	risky := c.warn(settingrisk.Consumer(stored, next))
-	name := next.GetName()
+	name, warnings := next.GetName(), settingrisk.Consumer(stored, next)
+	if stored == nil {
+		if warnings, err = declarationWarnings(ctx, &c.client, c.api, c.client.Tenant(), name, next.GetPolicy()); err != nil {
+			return err
+		}
+	}
+	risky := c.warn(warnings)
 	err = c.change.Apply(ctx, name, risky, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {
 		resp, err := client.Call(ctx, &c.client, c.api.PutConsumer, &warifuv1.PutConsumerRequest{
 			Tenant: c.client.Tenant(), Name: name, Policy: next.GetPolicy(), Note: next.GetNote(), Labels: next.GetLabels(),
