@@ -52,7 +52,7 @@ maintenance: false
 ## SQL store only
 
 database:
-  # Secret and entry with the postgres:// or cockroach:// URL.
+  # Secret and entry with the postgres:// or cockroach:// URL, which needs an sslmode.
   existingSecret: ""
   key: url
   # Alternative to existingSecret: a file in extraVolumeMounts that a sidecar or CSI driver writes.

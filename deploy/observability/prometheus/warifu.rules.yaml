@@ -215,7 +215,7 @@ groups:
           labels:
             severity: page
           annotations:
-            description: Events processed since that state look new. Unless 'warifu restore status' shows an open mark, run 'warifu restore mark' now.
+            description: Events processed since that state look new, so servers hold them back. Run 'warifu restore status'.
             runbook_url: https://github.com/warifu/warifu/blob/main/docs/runbooks/restore.md
             summary: the store reverted to an earlier state
         - alert: WarifuHistoryLost

@@ -54,8 +54,8 @@ const (
 	// The event is so old that its record may have expired. Do not treat it as new.
 	// Consumers with ON_TOO_OLD_GRANT never receive this decision.
 	Decision_DECISION_TOO_OLD Decision = 6
-	// The store is unavailable and the consumer's policy is FAIL_OPEN. The worker may
-	// process the event, but without deduplication.
+	// The store is unavailable or may have lost the event's record in a failover, and the
+	// consumer's policy is FAIL_OPEN. The worker may process the event, but without deduplication.
 	Decision_DECISION_UNPROTECTED Decision = 7
 )
 
@@ -224,7 +224,7 @@ const (
 	ResultOmitted_RESULT_OMITTED_UNSPECIFIED ResultOmitted = 0
 	// The result exceeded the consumer's size limit.
 	ResultOmitted_RESULT_OMITTED_TOO_LARGE ResultOmitted = 1
-	// The result was deliberately destroyed. See ShredResults.
+	// The result and its metadata were deliberately destroyed. See ShredResults.
 	ResultOmitted_RESULT_OMITTED_SHREDDED ResultOmitted = 2
 	// The results in this batch response exceed 1 MiB in total. Request this event by
 	// itself to get its result.

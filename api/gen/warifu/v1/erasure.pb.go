@@ -32,7 +32,7 @@ type EraseEventRequest struct {
 	// The fencing token that a dry run returned. The call fails if the event has a record with
 	// another token, so a resent request cannot erase a later run. Optional in a dry run.
 	ExpectedFence int64 `protobuf:"varint,4,opt,name=expected_fence,json=expectedFence,proto3" json:"expected_fence,omitempty"`
-	// The reason, which the audit log keeps forever. 1-1024 bytes. Optional in a dry run.
+	// The reason, which the audit log keeps without the event ID. 1-1024 bytes. Optional in a dry run.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Checks the request and changes nothing.
 	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -122,8 +122,8 @@ type EraseEventResponse struct {
 	Warning string `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`
 	// The background job that finishes the erasure. ListJobs shows it until then. Empty in a dry run.
 	JobId string `protobuf:"bytes,4,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// Whether the event has no record, but a delivery, finding, assignment or queued webhook names
-	// it. If this is false and the state is STATE_ABSENT, nothing matched the request.
+	// Whether the event has no record, but a delivery, finding, assignment, queued webhook or recent
+	// audit entry names it. If this is false and the state is STATE_ABSENT, nothing matched the request.
 	TracesFound   bool `protobuf:"varint,5,opt,name=traces_found,json=tracesFound,proto3" json:"traces_found,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

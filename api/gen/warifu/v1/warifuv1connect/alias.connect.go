@@ -56,8 +56,8 @@ type AliasServiceClient interface {
 	// any worker uses the name. It fails while a server of an earlier release is running.
 	// Scope: admin:tenant.
 	AddAlias(context.Context, *v1.AddAliasRequest) (*v1.AddAliasResponse, error)
-	// RemoveAlias frees a name. A worker that still uses it becomes a separate consumer, and runs
-	// events again unless the tenant is strict. Scope: admin:tenant.
+	// RemoveAlias ends an alias. Claims under that name get UNKNOWN_CONSUMER until it is added again
+	// or declared as a separate consumer. Running attempts can still finish. Scope: admin:tenant.
 	RemoveAlias(context.Context, *v1.RemoveAliasRequest) (*v1.RemoveAliasResponse, error)
 }
 
@@ -73,8 +73,8 @@ type AliasServiceHandler interface {
 	// any worker uses the name. It fails while a server of an earlier release is running.
 	// Scope: admin:tenant.
 	AddAlias(context.Context, *v1.AddAliasRequest) (*v1.AddAliasResponse, error)
-	// RemoveAlias frees a name. A worker that still uses it becomes a separate consumer, and runs
-	// events again unless the tenant is strict. Scope: admin:tenant.
+	// RemoveAlias ends an alias. Claims under that name get UNKNOWN_CONSUMER until it is added again
+	// or declared as a separate consumer. Running attempts can still finish. Scope: admin:tenant.
 	RemoveAlias(context.Context, *v1.RemoveAliasRequest) (*v1.RemoveAliasResponse, error)
 }
 

@@ -44,8 +44,8 @@ var (
 type ErasureServiceClient interface {
 	// EraseEvent deletes one consumer's result, history, findings, assignment and queued webhooks
 	// for an event. The event then runs again if it is redelivered. A background job removes the
-	// event ID itself, by default within about an hour. The call fails while a worker holds the
-	// lease. Scope: admin:tenant.
+	// event ID itself, by default within about an hour. Audit entries stay, without the event's ID
+	// and idempotency key. The call fails while a worker holds the lease. Scope: admin:tenant.
 	EraseEvent(context.Context, *v1.EraseEventRequest) (*v1.EraseEventResponse, error)
 }
 
@@ -59,8 +59,8 @@ func NewErasureServiceClient(client *connect.Client) ErasureServiceClient {
 type ErasureServiceHandler interface {
 	// EraseEvent deletes one consumer's result, history, findings, assignment and queued webhooks
 	// for an event. The event then runs again if it is redelivered. A background job removes the
-	// event ID itself, by default within about an hour. The call fails while a worker holds the
-	// lease. Scope: admin:tenant.
+	// event ID itself, by default within about an hour. Audit entries stay, without the event's ID
+	// and idempotency key. The call fails while a worker holds the lease. Scope: admin:tenant.
 	EraseEvent(context.Context, *v1.EraseEventRequest) (*v1.EraseEventResponse, error)
 }
 

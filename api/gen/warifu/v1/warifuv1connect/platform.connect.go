@@ -219,7 +219,8 @@ type PlatformAdminServiceClient interface {
 	MarkRestored(context.Context, *v1.MarkRestoredRequest) (*v1.MarkRestoredResponse, error)
 	// AcceptRestore accepts the data loss of a restore. Events whose records were lost are
 	// then processed again if they are claimed without event_time. With `withdraw`, it instead
-	// removes the mark because nothing was lost.
+	// removes the mark because nothing was lost. It fails with REASON_PRECONDITION if it has
+	// nothing to change, unless the request is a resend.
 	AcceptRestore(context.Context, *v1.AcceptRestoreRequest) (*v1.AcceptRestoreResponse, error)
 	// StartBackup starts an online backup of the embedded store. The backup is written to the
 	// server's backup_dir and contains every write acknowledged before the call. The call fails
@@ -275,7 +276,8 @@ type PlatformAdminServiceHandler interface {
 	MarkRestored(context.Context, *v1.MarkRestoredRequest) (*v1.MarkRestoredResponse, error)
 	// AcceptRestore accepts the data loss of a restore. Events whose records were lost are
 	// then processed again if they are claimed without event_time. With `withdraw`, it instead
-	// removes the mark because nothing was lost.
+	// removes the mark because nothing was lost. It fails with REASON_PRECONDITION if it has
+	// nothing to change, unless the request is a resend.
 	AcceptRestore(context.Context, *v1.AcceptRestoreRequest) (*v1.AcceptRestoreResponse, error)
 	// StartBackup starts an online backup of the embedded store. The backup is written to the
 	// server's backup_dir and contains every write acknowledged before the call. The call fails

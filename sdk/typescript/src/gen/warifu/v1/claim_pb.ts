@@ -1497,8 +1497,8 @@ export enum Decision {
   TOO_OLD = 6,
 
   /**
-   * The store is unavailable and the consumer's policy is FAIL_OPEN. The worker may
-   * process the event, but without deduplication.
+   * The store is unavailable or may have lost the event's record in a failover, and the
+   * consumer's policy is FAIL_OPEN. The worker may process the event, but without deduplication.
    *
    * @generated from enum value: DECISION_UNPROTECTED = 7;
    */
@@ -1598,7 +1598,7 @@ export enum ResultOmitted {
   TOO_LARGE = 1,
 
   /**
-   * The result was deliberately destroyed. See ShredResults.
+   * The result and its metadata were deliberately destroyed. See ShredResults.
    *
    * @generated from enum value: RESULT_OMITTED_SHREDDED = 2;
    */

@@ -147,8 +147,8 @@ export const AliasService: GenService<{
     output: typeof AddAliasResponseSchema;
   },
   /**
-   * RemoveAlias frees a name. A worker that still uses it becomes a separate consumer, and runs
-   * events again unless the tenant is strict. Scope: admin:tenant.
+   * RemoveAlias ends an alias. Claims under that name get UNKNOWN_CONSUMER until it is added again
+   * or declared as a separate consumer. Running attempts can still finish. Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.AliasService.RemoveAlias
    */

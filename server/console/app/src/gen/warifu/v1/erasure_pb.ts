@@ -46,7 +46,7 @@ export type EraseEventRequest = Message<"warifu.v1.EraseEventRequest"> & {
   expectedFence: bigint;
 
   /**
-   * The reason, which the audit log keeps forever. 1-1024 bytes. Optional in a dry run.
+   * The reason, which the audit log keeps without the event ID. 1-1024 bytes. Optional in a dry run.
    *
    * @generated from field: string reason = 5;
    */
@@ -100,8 +100,8 @@ export type EraseEventResponse = Message<"warifu.v1.EraseEventResponse"> & {
   jobId: string;
 
   /**
-   * Whether the event has no record, but a delivery, finding, assignment or queued webhook names
-   * it. If this is false and the state is STATE_ABSENT, nothing matched the request.
+   * Whether the event has no record, but a delivery, finding, assignment, queued webhook or recent
+   * audit entry names it. If this is false and the state is STATE_ABSENT, nothing matched the request.
    *
    * @generated from field: bool traces_found = 5;
    */
@@ -124,8 +124,8 @@ export const ErasureService: GenService<{
   /**
    * EraseEvent deletes one consumer's result, history, findings, assignment and queued webhooks
    * for an event. The event then runs again if it is redelivered. A background job removes the
-   * event ID itself, by default within about an hour. The call fails while a worker holds the
-   * lease. Scope: admin:tenant.
+   * event ID itself, by default within about an hour. Audit entries stay, without the event's ID
+   * and idempotency key. The call fails while a worker holds the lease. Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.ErasureService.EraseEvent
    */

@@ -1259,7 +1259,8 @@ export const PlatformAdminService: GenService<{
   /**
    * AcceptRestore accepts the data loss of a restore. Events whose records were lost are
    * then processed again if they are claimed without event_time. With `withdraw`, it instead
-   * removes the mark because nothing was lost.
+   * removes the mark because nothing was lost. It fails with REASON_PRECONDITION if it has
+   * nothing to change, unless the request is a resend.
    *
    * @generated from rpc warifu.v1.PlatformAdminService.AcceptRestore
    */

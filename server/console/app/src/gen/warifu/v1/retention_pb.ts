@@ -934,7 +934,8 @@ export const RetentionAdminService: GenService<{
  * RetentionService applies a changed retention policy to existing records. Scope:
  * admin:tenant.
  *
- * A record keeps the policy under which it was created. ApplyRetention updates existing
+ * A record keeps the policy under which it was created, except that a longer retention
+ * starts a job that extends it. ApplyRetention replaces that job, and updates all existing
  * records to the current redelivery window and retention. Their other policy settings
  * never change, because the attempt that holds a record relies on them.
  *
