@@ -27,7 +27,7 @@ var (
 // Check returns an error unless the list in the repository at root has exactly the found breaks as
 // its entries of this kind.
 func Check(root, kind string, found []string) error {
-	text, err := os.ReadFile(filepath.Join(root, File)) //nolint:gosec // a file of the repository
+	text, err := os.ReadFile(filepath.Join(root, File))
 	if err != nil {
 		return err
 	}

@@ -132,8 +132,8 @@ func (t *Tracker) read(ctx context.Context) (stored []period, now claim.Time, er
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the uptime: %w", err)
 	}
-	if len(found.Notes) == 0 || json.Unmarshal(found.Notes[0].Doc, &stored) != nil {
-		return nil, found.Now, nil // an unknown past counts as an outage
+	if len(found.Notes) > 0 && json.Unmarshal(found.Notes[0].Doc, &stored) != nil {
+		stored = nil // an unknown past counts as an outage
 	}
 	return stored, found.Now, nil
 }

@@ -164,7 +164,7 @@ func (s *Settler) Run(ctx context.Context) error {
 			s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reconcile the fail-open journal; will retry", slog.Any("error", err))
 		}
 		if err := s.cfg.Pause(ctx, s.cfg.Period); err != nil {
-			return nil //nolint:nilerr // cancellation is a normal stop
+			return nil // cancellation is a normal stop
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 // The registry stores tenants, keys and jobs, and every write raises its revision. A server polls it
 // with Load for the changes since the revision that it knows. Restoring a backup loses writes and
 // reuses their revisions. The server must notice that, reload everything, and log a hint to run
-// "warifu restore mark". It writes lost revocations back to the registry after writeBackDelay.
+// "warifu restore status". It writes lost revocations back to the registry after writeBackDelay.
 
 // keyCache imitates a component that caches keys from OnChange or from its own Loads. It keeps
 // the newer of two rows, and resets only when a full load has a lower revision.
@@ -317,7 +317,7 @@ func TestRestoreIsDetectedHoweverManyWritesFollowIt(t *testing.T) {
 				}
 				h.checkConverged(name)
 				h.stop()
-				if n := strings.Count(h.log.String(), "warifu restore mark"); n > 1 || n == 0 && c.writesAfter <= c.lostJobs+1 {
+				if n := strings.Count(h.log.String(), "warifu restore status"); n > 1 || n == 0 && c.writesAfter <= c.lostJobs+1 {
 					t.Errorf("the restore was logged %d times, want once (optional if more writes follow):\n%s", n, &h.log)
 				}
 			})
@@ -439,7 +439,7 @@ func TestRestoreIsReportedAfterItsCheckFailed(t *testing.T) {
 		h.wait(5 * time.Second)
 		h.checkConverged("a failed check")
 		h.stop()
-		if n := strings.Count(h.log.String(), "warifu restore mark"); n != 1 {
+		if n := strings.Count(h.log.String(), "warifu restore status"); n != 1 {
 			t.Errorf("the restore was logged %d times, want once:\n%s", n, &h.log)
 		}
 	})

@@ -243,7 +243,7 @@ func (j *flakyJobs) Jobs(ctx context.Context, q registry.JobQuery) (registry.Job
 }
 
 // Two servers detect the same restore of a backup. A finding is a problem recorded for an operator.
-func TestDetectedRestoreRaisesOneFindingButSetsNoMark(t *testing.T) {
+func TestDetectedRestoreRaisesOneFindingAndReportsTheLoss(t *testing.T) {
 	t.Parallel()
 	for name, writesAfter := range map[string]int{"no writes after the restore": 0, "revision reused": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -276,11 +276,11 @@ func TestDetectedRestoreRaisesOneFindingButSetsNoMark(t *testing.T) {
 				}
 				page, err := w.registry.Findings(w.Context(), registry.FindingQuery{Scope: registry.Platform(), Limit: 10})
 				if err != nil || len(page.Findings) != 1 || page.Findings[0].Kind != restoredKind ||
-					!strings.Contains(string(page.Findings[0].Details), "warifu restore mark") {
-					w.Errorf("findings = %+v (error %v), want one that names the restore mark command", page.Findings, err)
+					!strings.Contains(string(page.Findings[0].Details), "warifu restore status") {
+					w.Errorf("findings = %+v (error %v), want one that names the next command", page.Findings, err)
 				}
-				if w.dir.Table().Restored() != (Restored{}) {
-					w.Error("a server set a restore mark on its own")
+				if a, b := w.sync.LatestLoss(), other.LatestLoss(); a == nil || b == nil || *a != *b {
+					w.Errorf("the servers report the losses %v and %v, want the same one", a, b)
 				}
 			})
 		})

@@ -20,7 +20,7 @@ func identify(fd int) (id fileID, err error) {
 	if err := unix.Fstatfs(fd, &fs); err != nil {
 		return id, fmt.Errorf("identify the file system: %w", err)
 	}
-	if !keepsInodes(uint32(fs.Type)) { //nolint:gosec // magic numbers have 32 bits
+	if !keepsInodes(uint32(fs.Type)) {
 		return id, nil
 	}
 	var stat unix.Stat_t

@@ -26,7 +26,10 @@ type site struct {
 	root string
 }
 
-func newSite(t *testing.T) site { return site{t, t.TempDir()} }
+func newSite(t *testing.T) site {
+	t.Helper()
+	return site{t, t.TempDir()}
+}
 
 func (d site) config() Config {
 	return withSmallBuffers(Config{Dir: filepath.Join(d.root, "data"), Clock: time.Now})

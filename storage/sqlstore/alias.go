@@ -38,8 +38,8 @@ var (
 // nameLock returns the key of a name's advisory lock. All releases must compute the same key.
 func nameLock(tenant claim.TenantID, name string) int64 {
 	h := fnv.New64a()
-	_, _ = h.Write(append(binary.BigEndian.AppendUint64(nil, uint64(tenant)), name...)) //nolint:gosec // only hashed
-	return int64(h.Sum64())                                                             //nolint:gosec // any 64 bits will do
+	_, _ = h.Write(append(binary.BigEndian.AppendUint64(nil, uint64(tenant)), name...))
+	return int64(h.Sum64())
 }
 
 func nameLocksOf(reqs []claim.Request) (keys int8s) {

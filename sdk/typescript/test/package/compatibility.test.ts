@@ -1,4 +1,4 @@
-/** The built package against the released commit: code written for the release must keep working, apart from the listed breaks. */
+/** The built package against the released commit: code for the release must keep working, apart from the listed breaks. */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
