@@ -203,9 +203,7 @@ func (a *applier) compareConsumer(ctx context.Context, tenant string, tenantExis
 			return nil, nil
 		}
 	} else if tenantExists {
-		if s.warnings, err = declarationWarnings(ctx, &a.client, a.tenantAPI, tenant, wanted.Name, policy); err != nil {
-			return nil, err
-		}
+		s.warnings = declarationWarnings(ctx, &a.client, a.tenantAPI, tenant, wanted.Name, policy)
 	}
 	setRequest(a, s, a.tenantAPI.PutConsumer, &warifuv1.PutConsumerRequest{
 		Tenant: tenant, Name: wanted.Name, Policy: policy, Note: wanted.Note, Labels: wanted.Labels,

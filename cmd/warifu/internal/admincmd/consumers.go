@@ -121,9 +121,7 @@ func (c *tenantAdminCommand) put(ctx context.Context, stored, next *warifuv1.Con
 	next.Aliases = stored.GetAliases()
 	name, warnings := next.GetName(), settingrisk.Consumer(stored, next)
 	if stored == nil {
-		if warnings, err = declarationWarnings(ctx, &c.client, c.api, c.client.Tenant(), name, next.GetPolicy()); err != nil {
-			return err
-		}
+		warnings = declarationWarnings(ctx, &c.client, c.api, c.client.Tenant(), name, next.GetPolicy())
 	}
 	risky := c.warn(warnings)
 	err = c.change.Apply(ctx, name, risky, func(ctx context.Context, dryRun bool) (*warifuv1.Consequence, error) {

@@ -6,7 +6,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
-	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/internal/settingrisk"
 )
 
@@ -14,15 +13,16 @@ import (
 // the consumer already runs undeclared, which only the server knows.
 func declarationWarnings(
 	ctx context.Context, remote *client.Flags, api warifuv1connect.TenantAdminServiceClient, tenant, name string, policy *warifuv1.ConsumerPolicy,
-) ([]string, error) {
-	if len(settingrisk.Consumer(&warifuv1.Consumer{}, &warifuv1.Consumer{Policy: policy})) == 0 {
-		return nil, nil
+) []string {
+	possible := settingrisk.Consumer(&warifuv1.Consumer{}, &warifuv1.Consumer{Policy: policy})
+	if len(possible) == 0 {
+		return nil
 	}
 	res, err := client.CallPaced(ctx, remote, api.PutConsumer, &warifuv1.PutConsumerRequest{
 		Tenant: tenant, Name: name, Policy: policy, Change: &warifuv1.Change{Reason: "dry run", DryRun: true},
 	})
-	if exit.CodeOf(err) == exit.Unavailable {
-		return nil, err
+	if err != nil { // the preview of the change reports it, if it persists
+		return possible
 	}
-	return res.GetWarnings(), nil // a refusal is reported with the change itself
+	return res.GetWarnings()
 }

@@ -176,7 +176,8 @@ func TestApplyChangesNothingIfItsDryRunIsRejected(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", Version: 1}
-	f.failNext("PutConsumer", apiError(warifuv1.Reason_REASON_INVALID_FIELD))
+	rejected := apiError(warifuv1.Reason_REASON_INVALID_FIELD)
+	f.failNext("PutConsumer", rejected, rejected, rejected) // the first two calls ask whether each consumer runs undeclared
 	got := f.apply(twoTenants)
 	got.Want(t, exit.Usage, "", "nothing was changed")
 	if !strings.Contains(got.Stderr, "consumer shop/inventory: ") {

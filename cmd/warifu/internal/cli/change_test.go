@@ -88,7 +88,7 @@ func TestHarmlessCommandsRunWithoutConfirmation(t *testing.T) {
 		"tenants update shop --retained-keys-max 2000":   "GetTenant UpdateTenant",
 		"tenants create paper":                           "CreateTenant",
 		"consumers put inventory --keep --retention 9d":  "GetConsumer PutConsumer",
-		"consumers put paper --on-unavailable FAIL_OPEN": "GetConsumer PutConsumer",
+		"consumers put paper --on-unavailable FAIL_OPEN": "GetConsumer PutConsumer(dry) PutConsumer",
 		"keys create --scope read":                       "CreateKey",
 		"keys rotate key2":                               "ListKeys RotateKey",
 		"findings resolve f1":                            "ListFindings UpdateFinding",
