@@ -143,18 +143,7 @@ func writeStore(dir, store string) error {
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
 		return nil // a server must be able to start on a full disk
 	}
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err == nil {
-		_, err = f.WriteString(text)
-		err = errors.Join(err, f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err == nil {
-		err = disk.OS().SyncDir(dir)
-	}
-	if err != nil {
+	if err := disk.ReplaceFile(path, []byte(text)); err != nil {
 		return fmt.Errorf("journal: record the store's name: %w", err)
 	}
 	return nil

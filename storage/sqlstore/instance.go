@@ -54,11 +54,13 @@ func (st *instanceState) lostSince(old *instance, acknowledged walPosition) (los
 	case st.started == old.started:
 		loss.ID = fmt.Sprintf("%d-%s", st.started, st.file)
 	default:
-		loss.ID = fmt.Sprintf("%d-%d", old.started, st.started)
+		loss.ID = restartID(old.started, st.started)
 	}
 	loss.Until = max(st.now, acknowledged.at)
 	return loss, lost
 }
+
+func restartID(old, started claim.Time) string { return fmt.Sprintf("%d-%d", old, started) }
 
 // verifyHistory accepts the instance behind conn as the current one. It records a loss if that
 // instance lacks commits that the previous one acknowledged.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -90,4 +91,45 @@ func TestLosslessRestartsAndFailoversUnderLoadSetNoMark(t *testing.T) {
 	}
 	stop.Store(true)
 	load.Wait()
+}
+
+// No server lives through the failover, so only what they left on their disks can tell.
+func TestServerThatRestartsDuringAFailoverMarksOnlyALoss(t *testing.T) {
+	t.Parallel()
+	for name, lossy := range map[string]bool{"lossy": true, "lossless": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inst := newReplicatedInstallation(t, false)
+			key := newKeyRef(inst.issueKey("create", "--tenant", "acme", "--scope", "claim").Secret)
+			acks := &ackLedger{t: t, clients: []*tenantClient{inst.servers[0].clientWithKey(key)}}
+			awaitGrants(acks.clients)
+			inst.servers[1].mustKill()
+			if lossy {
+				inst.startLag()
+			}
+			for range 10 {
+				acks.process(t.Context())
+			}
+			inst.servers[0].MustSignal(t, syscall.SIGTERM)
+			poll.Eventually(t, "the server to stop", inst.servers[0].Exited)
+			if !lossy {
+				noError(t, inst.standby.CatchUp(t.Context(), inst.primary))
+			}
+			inst.promote()
+
+			server := inst.hosts[0].start()
+			acks.clients[0] = server.clientWithKey(key)
+			if lossy {
+				acks.wantRestored()
+				inst.operatorAt(server).changeWithRetry("restore", "accept")
+				server.mustKill()
+				server = inst.hosts[0].start()
+				acks.clients[0] = server.clientWithKey(key)
+			}
+			awaitGrants(acks.clients) // these events have no time, so an open mark would refuse them
+			if findings := inst.operatorAt(server).lossFindings(); !lossy && len(findings) > 0 {
+				t.Errorf("findings = %v, want none", findings)
+			}
+		})
+	}
 }

@@ -144,6 +144,9 @@ func (c *components) start(loop *workers.Group) {
 	if c.losses.store != nil {
 		loop.Start("failover monitor", c.losses.run)
 	}
+	if c.losses.receipt != nil {
+		loop.Start("receipt", c.losses.receipt.run)
+	}
 	if c.webhooks != nil {
 		loop.Start("webhook", c.webhooks.Run)
 	}

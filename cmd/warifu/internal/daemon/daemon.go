@@ -210,7 +210,11 @@ func (d *daemon) serve(stop context.Context, public net.Listener, store *stores.
 	longPolls := time.AfterFunc(LongPollGrace, loop.Cancel)
 	defer longPolls.Stop()
 	err = errors.Join(err, d.shutdown(api, metrics))
-	return errors.Join(err, listeners.Stop(), loop.Stop(), comps.close(), engine.Stop())
+	err = errors.Join(err, listeners.Stop(), loop.Stop())
+	if receipt := comps.losses.receipt; receipt != nil {
+		receipt.save() // after the last commit
+	}
+	return errors.Join(err, comps.close(), engine.Stop())
 }
 
 func (d *daemon) withTLS(l net.Listener, t *telemetry) (net.Listener, error) {

@@ -39,6 +39,7 @@ type lossReporter struct {
 	store     *sqlstore.Store // nil for the embedded store, which cannot fail over
 	alertOnly bool            // set no mark
 	syncer    *tenant.Syncer
+	receipt   *receiptFiles // nil without a journal
 	log       *slog.Logger
 
 	handled *tenant.LostChange // the last one that has its mark; only run uses it
@@ -52,6 +53,11 @@ type lossReporter struct {
 func (r *lossReporter) start(ctx context.Context) error {
 	if err := r.store.DetectRestore(ctx); err != nil {
 		return err
+	}
+	if r.receipt != nil {
+		if err := r.receipt.check(ctx); err != nil {
+			return err
+		}
 	}
 	change, changed := r.store.PendingChange()
 	if !changed {

@@ -52,6 +52,9 @@ func (d *daemon) openJournal(comps *components, store *stores.Store, configured 
 		return fmt.Errorf("open the journal of unprotected runs in %s: %w", cfg.Dir, err)
 	}
 	comps.journal = job.Journal
+	if store.Database != nil {
+		comps.losses.receipt = &receiptFiles{store: store.Database, root: cfg.Dir, dir: job.Journal.Dir(), log: d.log}
+	}
 	comps.reconciler, err = settle.New(job)
 	return err
 }

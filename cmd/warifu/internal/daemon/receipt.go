@@ -1,0 +1,90 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/server/journal"
+	"github.com/warifu/warifu/storage/sqlstore"
+)
+
+// receiptName is a file in each journal's directory, which outlives the process.
+const receiptName = "RECEIPT"
+
+// receiptFiles keeps a copy of what the database has acknowledged. Without it, a server that restarts
+// during a failover would forget the only evidence of lost commits.
+type receiptFiles struct {
+	store *sqlstore.Store
+	root  string // of the journals on this machine
+	dir   string // of this server's journal
+	log   *slog.Logger
+
+	proofs  []string // the files that prove a loss, until it is recorded
+	saved   []byte
+	failing bool
+}
+
+// check must precede the first claim, and run. It reads the receipts of all journals, because a
+// restarted server may get another one.
+func (f *receiptFiles) check(ctx context.Context) error {
+	for _, dir := range journal.Dirs(f.root) {
+		path := filepath.Join(dir, receiptName)
+		text, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		var receipt sqlstore.Receipt
+		if err == nil {
+			err = json.Unmarshal(text, &receipt)
+		}
+		if err != nil {
+			return fmt.Errorf("read %s: %w; delete it, and run 'warifu restore mark' if the database has lost commits", path, err)
+		}
+		lost, err := f.store.CheckReceipt(ctx, &receipt)
+		if err != nil {
+			return err
+		}
+		if lost {
+			f.proofs = append(f.proofs, path)
+		}
+	}
+	return nil
+}
+
+// run has its own loop, because it must go on while calls to the database hang.
+func (f *receiptFiles) run(ctx context.Context) error {
+	for backoff.Sleep(ctx, historyLossPoll) == nil {
+		f.save()
+	}
+	return nil
+}
+
+func (f *receiptFiles) save() {
+	receipt := f.store.Receipt()
+	text, err := json.Marshal(receipt)
+	if receipt == nil || bytes.Equal(text, f.saved) {
+		return
+	}
+	for _, path := range f.proofs { // there is a receipt again, so their loss is recorded
+		_ = os.Remove(path) // the next start would only report the same loss again
+	}
+	f.proofs = nil
+	if err == nil {
+		err = disk.ReplaceFile(filepath.Join(f.dir, receiptName), text)
+	}
+	if err == nil {
+		f.saved = text
+	} else if !f.failing {
+		f.log.Warn("cannot save what the database has acknowledged; check the journal's disk", "error", err)
+	}
+	f.failing = err != nil
+}
