@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"strings"
+	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
@@ -32,6 +33,8 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 	}
 	q := registry.FindingQuery{Scope: actor.scope(), States: states, Cursor: p.cursor}
 	res := &warifuv1.ListFindingsResponse{}
+	rechecking, cancel := context.WithTimeout(ctx, recheckTimeout)
+	defer cancel()
 	for range filteredPagesMax {
 		q.Limit = p.limit - len(res.Findings)
 		found, err := s.cfg.Registry.Findings(ctx, q)
@@ -44,8 +47,8 @@ func (s *tenantService) ListFindings(ctx context.Context, m *warifuv1.ListFindin
 				continue
 			}
 			if f.Kind == settle.KindList {
-				if err := settle.Recheck(ctx, s.cfg.Records, f); err != nil {
-					return nil, readFault(err)
+				if err := settle.Recheck(rechecking, s.cfg.Records, f); err != nil {
+					s.cfg.Logger.WarnContext(ctx, "cannot compare unprotected runs with their records; listing their earlier results", "error", err)
 				}
 			}
 			res.Findings = append(res.Findings, actor.findingResponse(f))
@@ -72,6 +75,10 @@ const filteredPagesMax = 8
 
 // listPartsMax limits a page of the list of unprotected runs, because each part costs a store read.
 const listPartsMax = 20
+
+// recheckTimeout limits those reads for one page. It is below the CLI's default timeout, so that a
+// locked claims table does not hide the list.
+const recheckTimeout = 3 * time.Second
 
 // findingMatches applies the request's filters. A requested kind that ends in a dot, such as
 // "reconcile.", matches as a prefix. The parts of the list of unprotected runs need no attention, so

@@ -215,8 +215,19 @@ func Of(err error) *Fault {
 
 // Internal returns the error for a server bug. Its message does not reveal the cause.
 func Internal(cause error) *Fault {
-	return New(warifuv1.Reason_REASON_INTERNAL,
-		"internal error; the change may or may not have been applied; retry with the same attempt ID and report the request ID").WithCause(cause)
+	return New(warifuv1.Reason_REASON_INTERNAL, internalMessage).WithCause(cause)
+}
+
+const internalMessage = "internal error; the change may or may not have been applied; retry with the same attempt ID and report the request ID"
+
+// ForRead returns f with a message that suits a call without side effects.
+func (f *Fault) ForRead() *Fault {
+	if f.Message != internalMessage {
+		return f
+	}
+	clone := *f
+	clone.Message = "internal error; retry, and report the request ID"
+	return &clone
 }
 
 // messageBytesMax limits the text copied from a transport error.

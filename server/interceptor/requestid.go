@@ -34,10 +34,14 @@ func RequestID(methods Methods, clock func() time.Time) connect.ServerIntercepto
 			if call.Method == nil {
 				return fault.New(warifuv1.Reason_REASON_UNSPECIFIED, "this server does not implement this method").Wire(call.RequestID)
 			}
-			if err := next(call, spec, stream); err != nil {
+			switch err := next(call, spec, stream); {
+			case err == nil:
+				return nil
+			case spec.IdempotencyLevel == connect.IdempotencyNoSideEffects:
+				return fault.Of(err).ForRead().Wire(call.RequestID)
+			default:
 				return fault.Of(err).Wire(call.RequestID)
 			}
-			return nil
 		}
 	}
 }

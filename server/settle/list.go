@@ -1,6 +1,7 @@
 package settle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,6 +29,8 @@ type List struct {
 	// findings, so its findings belong to the platform.
 	Tenant claim.TenantID `json:"tenant_id,omitempty"`
 	Runs   []ListedRun    `json:"runs"`
+	// RecheckFailed means that a run of unknown outcome may have been redelivered since. It is never stored.
+	RecheckFailed bool `json:"recheck_failed,omitempty"`
 }
 
 // ListedRun is one attempt that ran unprotected, or may have.
@@ -130,39 +133,52 @@ func ignoreConflict(err error) error {
 }
 
 // Recheck updates a part's runs of unknown outcome from the current records, so that the list shows
-// the redeliveries that came after the reconciliation. It does not store the result.
+// the redeliveries that came after the reconciliation. It does not store the result. After an error,
+// the part is still usable: it keeps the results that could not be checked, and says so.
 func Recheck(ctx context.Context, store Store, part *registry.Finding) error {
 	var list List
 	if err := json.Unmarshal(part.Details, &list); err != nil {
 		return fmt.Errorf("settle: decode finding %s: %w", part.ID, err)
 	}
 	var keys []claim.Key
-	var unknown []*ListedRun
+	unknown := map[claim.Key][]*ListedRun{} // an event can have several runs, but a read must not repeat a key
 	for i := range list.Runs {
 		if run := &list.Runs[i]; run.Result == claim.RunUnknown.String() {
-			keys = append(keys, claim.Key{Tenant: max(part.Tenant, list.Tenant), Consumer: run.Consumer, EventID: run.EventID})
-			unknown = append(unknown, run)
+			key := claim.Key{Tenant: max(part.Tenant, list.Tenant), Consumer: run.Consumer, EventID: run.EventID}
+			if unknown[key] == nil {
+				keys = append(keys, key)
+			}
+			unknown[key] = append(unknown[key], run)
 		}
 	}
-	if len(keys) == 0 {
-		return nil
+	var failed error
+	for batch := range slices.Chunk(keys, batchKeys) {
+		failed = cmp.Or(failed, recheckBatch(ctx, store, batch, unknown))
 	}
-	found, err := store.Get(ctx, keys)
-	if err == nil {
-		err = firstItemError(found, len(keys))
-	}
-	if err != nil {
-		return fmt.Errorf("settle: read: %w", err)
-	}
-	for i, run := range unknown {
-		switch rec := &found[i].Record; {
-		case rec.State == claim.Absent:
-		case formatAttempt(rec.AttemptID) != run.Attempt:
-			run.Result = claim.MayRunTwice.String()
-		case rec.State == claim.Completed:
-			run.Result = claim.RunRecorded.String()
-		}
-	}
+	list.RecheckFailed = failed != nil
 	part.Details = encode(list)
+	if failed != nil {
+		return fmt.Errorf("settle: read: %w", failed)
+	}
 	return nil
+}
+
+// recheckBatch updates the runs of every key that it can read, and returns the first error.
+func recheckBatch(ctx context.Context, store Store, keys []claim.Key, runs map[claim.Key][]*ListedRun) error {
+	found, err := store.Get(ctx, keys)
+	if err != nil {
+		return err
+	}
+	for i := range min(len(found), len(keys)) {
+		for _, run := range runs[keys[i]] {
+			switch rec := &found[i].Record; {
+			case found[i].Err != nil, rec.State == claim.Absent:
+			case formatAttempt(rec.AttemptID) != run.Attempt:
+				run.Result = claim.MayRunTwice.String()
+			case rec.State == claim.Completed:
+				run.Result = claim.RunRecorded.String()
+			}
+		}
+	}
+	return firstItemError(found, len(keys))
 }

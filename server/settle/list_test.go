@@ -143,3 +143,46 @@ func TestStoppingServerSkipsTheGracePeriod(t *testing.T) {
 	}
 	w.wantSettled()
 }
+
+// unknownPart returns a part with one run of unknown outcome for each event number.
+func unknownPart(t *testing.T, events ...int) *registry.Finding {
+	t.Helper()
+	var list settle.List
+	for i, n := range events {
+		list.Runs = append(list.Runs, settle.NewListedRun(key("orders", n), attempt(i), 1, claim.RunUnknown, &claim.Record{}))
+	}
+	details, err := json.Marshal(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &registry.Finding{Tenant: 7, Kind: settle.KindList, Details: details}
+}
+
+func listOf(t *testing.T, part *registry.Finding) (list settle.List) {
+	t.Helper()
+	if err := json.Unmarshal(part.Details, &list); err != nil {
+		t.Fatal(err)
+	}
+	return list
+}
+
+func TestRecheckReadsRepeatedEventsAndLargeParts(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	events := []int{0}
+	for n := range claim.BatchItemsMax + 1 {
+		events = append(events, n)
+	}
+	w.claim(key("orders", 0), attempt(1), nil, true)
+	w.claim(key("orders", claim.BatchItemsMax), attempt(9999), nil, true)
+	part := unknownPart(t, events...)
+	if err := settle.Recheck(t.Context(), w, part); err != nil {
+		t.Fatal(err)
+	}
+	runs := listOf(t, part).Runs
+	for i, want := range map[int]claim.Settlement{0: claim.MayRunTwice, 1: claim.RunRecorded, 2: claim.RunUnknown, len(runs) - 1: claim.MayRunTwice} {
+		if runs[i].Result != want.String() {
+			t.Errorf("run %d = %s, want %s", i, runs[i].Result, want)
+		}
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"time"
 
@@ -30,12 +29,12 @@ func newFindingsUnprotected(sys *system.System) *cobra.Command {
 		Use: "unprotected", Short: "List every event that ran unprotected, oldest first", Args: cobra.NoArgs,
 		Long: `Lists each attempt that ran, or may have run, without deduplication in the last 90 days.
 A run appears when its client reports it, or else when the server reconciles its
-journal, which is journal_grace after the outage.
+journal, which is journal_grace after the outage. It needs the admin:tenant scope.
 
 RECORDED       The run is stored as completed, so redeliveries are duplicates.
 RAN_TWICE      Another attempt completed the event too.
 CONFLICT       The event's record has different content.
-MAY_RUN_TWICE  Another attempt was granted the event.
+MAY_RUN_TWICE  Another attempt was granted the event, or also ran it unprotected.
 UNKNOWN_RUN    The run's outcome was not reported, so a redelivery runs again.
 CANNOT_TELL    The run was reported after the retention period.`,
 		Example: `  warifu findings unprotected --from 2h
@@ -58,6 +57,9 @@ CANNOT_TELL    The run was reported after the retention period.`,
 		if err := runs.collect(cmd.Context(), &c); err != nil {
 			return err
 		}
+		if runs.recheckFailed {
+			output.Row(sys.Stderr, "warning: the server could not read some records, so an UNKNOWN_RUN event may have run again; repeat the command later")
+		}
 		all := runs.sorted()
 		return c.out.Write(sys.Stdout, all, func(w io.Writer) { printRuns(w, all) })
 	}
@@ -73,6 +75,12 @@ type runID struct {
 	Attempt  string         `json:"attempt_id"`
 }
 
+// event returns the ID without its attempt.
+func (id runID) event() runID {
+	id.Attempt = ""
+	return id
+}
+
 type unprotectedRun struct {
 	runID
 	Ran    time.Time `json:"ran_at"`
@@ -83,7 +91,9 @@ type unprotectedRun struct {
 type runCollector struct {
 	consumer    string
 	from, until *timestamppb.Timestamp
-	found       map[runID]unprotectedRun
+	found       map[runID]unprotectedRun // also outside the time range, because those runs reveal repeats
+	// recheckFailed means that some results may be outdated.
+	recheckFailed bool
 }
 
 // collect reads every page, so that a failure prints no part of the list.
@@ -103,7 +113,7 @@ func (rc *runCollector) collect(ctx context.Context, c *tenantAdminCommand) erro
 				return fmt.Errorf("read finding %s: %w", output.Plain(part.GetId()), err)
 			}
 		}
-		progress.Setf("%d found", len(rc.found))
+		progress.Setf("%d read", len(rc.found))
 		switch page.GetNextPageToken() {
 		case "":
 			return nil
@@ -125,12 +135,13 @@ func (rc *runCollector) add(part *warifuv1.Finding) error {
 	if err := json.Unmarshal([]byte(part.GetDetails()), &list); err != nil {
 		return err
 	}
+	rc.recheckFailed = rc.recheckFailed || list.RecheckFailed
 	for _, r := range list.Runs {
 		ran, err := time.Parse(time.RFC3339, r.Ran)
 		if err != nil {
 			return err
 		}
-		if rc.consumer != "" && r.Consumer != rc.consumer || rc.from != nil && ran.Before(rc.from.AsTime()) || rc.until != nil && !ran.Before(rc.until.AsTime()) {
+		if rc.consumer != "" && r.Consumer != rc.consumer {
 			continue
 		}
 		id := runID{Tenant: part.GetTenant(), TenantID: list.Tenant, Consumer: r.Consumer, EventID: r.EventID, Attempt: r.Attempt}
@@ -141,8 +152,22 @@ func (rc *runCollector) add(part *warifuv1.Finding) error {
 	return nil
 }
 
+// sorted returns the runs in the time range. An unreported run leaves no record, so only the whole
+// list shows that its event had another run.
 func (rc *runCollector) sorted() []unprotectedRun {
-	all := slices.AppendSeq([]unprotectedRun{}, maps.Values(rc.found))
+	attempts := map[runID]int{}
+	for id := range rc.found {
+		attempts[id.event()]++
+	}
+	all := []unprotectedRun{}
+	for id, run := range rc.found {
+		if run.Result == claim.RunUnknown.String() && attempts[id.event()] > 1 {
+			run.Result = claim.MayRunTwice.String()
+		}
+		if (rc.from == nil || !run.Ran.Before(rc.from.AsTime())) && (rc.until == nil || run.Ran.Before(rc.until.AsTime())) {
+			all = append(all, run)
+		}
+	}
 	slices.SortFunc(all, func(a, b unprotectedRun) int {
 		return cmp.Or(a.Ran.Compare(b.Ran), cmp.Compare(a.EventID, b.EventID), cmp.Compare(a.Attempt, b.Attempt))
 	})
