@@ -17,7 +17,6 @@ import (
 	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	warifu "github.com/warifu/warifu/sdk/go"
 )
@@ -60,8 +59,14 @@ to 5s to release the claim. If that fails, or a proxy delivers the claim after
 warifu has exited, the consumer's policy applies.
 
 If the claim fails and the consumer fails open, warifu warns and runs the command
-without deduplication. If the server is unreachable from the start, warifu cannot
-learn that policy, and exits with 75.
+without deduplication. It then tries for --complete-timeout to report the run, so
+that a redelivery replays it. If that fails, warifu warns, but still exits with the
+command's code. Do not redeliver the event, because the command would run again.
+If the server is unreachable from the start, warifu cannot learn that policy, and
+exits with 75.
+
+In a cron job, set --complete-timeout below the job's interval, so that waiting
+processes do not pile up during an outage.
 
 A lease cannot stop a paused process from acting late. The command gets a fencing
 token in WARIFU_FENCE. Pass it to the resource that you change, and have the
@@ -113,7 +118,7 @@ If stdout cannot be written, warifu still stores the result, and exits with 74.
 	cmd.Flags().StringVar(&o.event.ID, "event-id", "", "event ID, which must be the same on every redelivery (required)")
 	cmd.Flags().DurationVar(&o.lease, "lease", 0, "lease duration (default: the consumer's)")
 	cmd.Flags().DurationVar(&o.wait, "wait", 0, "how long to wait for another attempt to finish, at most 30s")
-	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to retry a claim or release in an outage, and an outcome after the lease has expired")
+	cmd.Flags().DurationVar(&o.completeTimeout, "complete-timeout", 10*time.Minute, "how long to retry a claim, release or report in an outage, and an outcome after the lease has expired")
 	cmd.Flags().StringArrayVar(&o.digests, "digest", nil, "digest of the event's content, as `SCHEME:HEX`; repeatable")
 	cmd.Flags().StringVar(&o.eventTime, "event-time", "", "`time` at which the event was created, such as 2027-01-31T12:00:00Z")
 	cmd.Flags().StringSliceVar(&o.retryExit, "retry-exit", []string{"75"}, "exit `codes` that ask for a retry, or \"any\" for all except 0")
@@ -169,9 +174,7 @@ func (o *once) run(ctx context.Context) error {
 	} else {
 		err = o.finish(result, err)
 	}
-	if closeErr := client.Close(); closeErr != nil { // does not change the exit code
-		output.Row(o.sys.Stderr, fmt.Sprintf("warifu once: %v", closeErr))
-	}
+	o.closeClient(client)
 	return err
 }
 

@@ -36,6 +36,8 @@ func (o *once) do(ctx context.Context, remote *warifu.Client) (warifu.Result, er
 		}
 	}
 	switch {
+	case result.Unprotected && result.Accepted:
+		o.awaitReport(ctx, remote)
 	case !isTransient(err):
 	case result.Applied && !result.Accepted && !result.Unprotected:
 		s := &result.Stored
