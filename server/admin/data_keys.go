@@ -30,10 +30,15 @@ func (s *tenantService) ShredResults(ctx context.Context, m *warifuv1.ShredResul
 	if err != nil {
 		return nil, err
 	}
-	c := s.consequence(ctx, actor.tenant, m.GetConsumer(), []string{
-		"stored results become permanently unreadable; duplicates are still detected, but receive no result",
-		"results in backups also become unreadable, unless the backup contains the data keys",
-	})
+	effects := []string{
+		"duplicates are still detected, but never receive the results that are stored now",
+		"results that the destroyed keys encrypt become permanently unreadable, except in a backup that contains those keys",
+		"results that were stored unencrypted are only hidden; they stay in backups, and in the store's files until their records expire or are erased",
+	}
+	if m.GetConsumer() != "" {
+		effects = append(effects, "results that the tenant's data key encrypts, such as those from before the consumer was declared, are only hidden until the whole tenant is shredded")
+	}
+	c := s.consequence(ctx, actor.tenant, m.GetConsumer(), effects)
 	if m.GetChange().GetDryRun() {
 		version := actor.tenant.Version
 		if m.GetConsumer() != "" {

@@ -30,10 +30,16 @@ func newResultsShred(sys *system.System) *cobra.Command {
 	var consumer string
 	var all bool
 	cmd := &cobra.Command{
-		Use: "shred", Short: "Make the stored results of a consumer or tenant permanently unreadable", Args: cobra.NoArgs,
+		Use: "shred", Short: "Destroy the data keys of a consumer's or tenant's stored results", Args: cobra.NoArgs,
 		Long: `Destroys the data keys that encrypt the stored results of a consumer or a whole tenant.
 Duplicates are still detected, but their responses no longer include a result or its
-metadata. This cannot be undone.`,
+metadata. This cannot be undone. The server must have seal_key_files.
+
+Results that were stored unencrypted are only hidden. They stay in the store's files
+until their records expire or are erased, and in backups.
+
+--consumer needs a declared consumer. Results from before its declaration are encrypted
+with the tenant's data key, so --consumer hides them, and only --all destroys their key.`,
 		Example: `  warifu results shred --consumer signups --reason "erasure request"
   warifu results shred --all --tenant shop --dry-run`,
 	}
@@ -80,6 +86,10 @@ metadata. This cannot be undone.`,
 func (c *tenantAdminCommand) versionOf(ctx context.Context, consumer string) (int64, error) {
 	if consumer != "" {
 		found, err := c.consumer(ctx, consumer)
+		if exit.CodeOf(err) == exit.NotFound {
+			return 0, fmt.Errorf("%w; to hide the results of an undeclared consumer, run 'warifu consumers put %s' and shred again; "+
+				"to destroy their data key, which the tenant's consumers share, pass --all instead", err, output.ShellWord(output.Plain(consumer)))
+		}
 		return found.GetVersion(), err
 	}
 	api, err := c.client.PlatformAdmin()
