@@ -74,7 +74,9 @@ With a platform admin key, pass --tenant. A key whose scopes apply in every tena
 		if err := out.save(cmd.Context(), &c, created.GetKey(), &created.Secret); err != nil {
 			return err
 		}
-		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) { out.describe(w, created.GetKey(), created.GetSecret()) })
+		return printWithSecret(sys, &c.out, created, created.GetSecret(), lostKeyAdvice(created.GetKey()), func(w io.Writer) {
+			out.describe(w, created.GetKey(), created.GetSecret())
+		})
 	}
 	return cmd
 }
@@ -173,7 +175,8 @@ func newKeysRotate(sys *system.System) *cobra.Command {
 key once, or writes it to the --out file. Without an ID, it rotates the key in that file.
 
 The old key expires after --overlap. Deploy the new key within that period so that no
-request fails.`,
+request fails. If the new key cannot be printed, the command saves it to a private
+temporary file and fails with that file's name.`,
 		Example: `  warifu keys rotate --tenant shop --out workers.key --reason "quarterly rotation"
   warifu keys rotate 7k2m9q4xw8d3hb5t --tenant shop --overlap 2d --reason "quarterly rotation"`,
 	}
@@ -213,9 +216,9 @@ request fails.`,
 			return err
 		}
 		if err := out.save(cmd.Context(), &c, created.GetKey(), &created.Secret); err != nil {
-			return fmt.Errorf("%w\nthe old key expires at %s; rotate it again before then", err, output.Time(created.GetOld().GetExpiresAt()))
+			return fmt.Errorf("%w\nthe old key expires at %s; replace it before then", err, output.Time(created.GetOld().GetExpiresAt()))
 		}
-		return client.PrintMessage(sys, &c.out, created, func(w io.Writer) {
+		return printWithSecret(sys, &c.out, created, created.GetSecret(), lostKeyAdvice(created.GetKey()), func(w io.Writer) {
 			out.describe(w, created.GetKey(), created.GetSecret())
 			output.Row(w, "old key", fmt.Sprintf("%s, until %s", output.Plain(created.GetOld().GetId()), output.Time(created.GetOld().GetExpiresAt())))
 		})

@@ -8,6 +8,7 @@ import (
 	"uuid"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
@@ -69,13 +70,20 @@ func (o *keyOutput) keyToRotate(args []string) (string, error) {
 	return id, nil
 }
 
-// save moves the secret to the file, if there is one. If that fails, nobody has the secret, so it
-// revokes the key.
+// lostKeyAdvice says how to replace a key whose secret nobody has.
+func lostKeyAdvice(k *warifuv1.Key) string {
+	return "run 'warifu keys revoke' for key " + output.Plain(k.GetId()) +
+		", and create another; if no admin key works any more, run 'warifu keys bootstrap --force' on the store first"
+}
+
+// save moves the secret to the file, if there is one. If that fails, it revokes the key. If that
+// fails too, as it does for the last admin key, it rescues the secret.
 func (o *keyOutput) save(ctx context.Context, c *tenantAdminCommand, k *warifuv1.Key, secret *string) error {
 	if o.file == nil || *secret == "" {
 		return nil
 	}
-	err := o.file.Write(*secret)
+	text := *secret
+	err := o.file.Write(text)
 	if *secret, o.saved = "", err == nil; o.saved {
 		return nil
 	}
@@ -83,9 +91,20 @@ func (o *keyOutput) save(ctx context.Context, c *tenantAdminCommand, k *warifuv1
 		Tenant: c.client.Tenant(), Id: k.GetId(), Change: &warifuv1.Change{Reason: "the key could not be saved", ChangeId: uuid.New().String()},
 	})
 	if failed != nil {
-		return errors.Join(err, fmt.Errorf("the secret of key %s is lost and revoking the key failed: %w", output.Plain(k.GetId()), failed))
+		return c.sys.RescueSecret(text, lostKeyAdvice(k), errors.Join(err, fmt.Errorf("revoke the new key: %w", failed)))
 	}
 	return fmt.Errorf("%w; the new key was revoked", err)
+}
+
+// printWithSecret is client.PrintMessage for a response that may hold a new secret.
+func printWithSecret(sys *system.System, out *output.Flag, m proto.Message, secret, recovery string, table func(io.Writer)) error {
+	return sys.PrintSecret(secret, recovery, func(w io.Writer) error {
+		v, err := output.ProtoJSON(m)
+		if err != nil {
+			return err
+		}
+		return out.Write(w, v, table)
+	})
 }
 
 func (o *keyOutput) describe(w io.Writer, k *warifuv1.Key, secret string) {

@@ -124,7 +124,7 @@ func (c *webhookCommand) put(ctx context.Context, stored *warifuv1.Webhook, req 
 	case c.secretFile != "" && !c.change.DryRun:
 		output.Row(c.sys.Stderr, "the webhook keeps its secret, so no file was written; 'warifu webhook rotate-secret' replaces it")
 	}
-	return client.PrintMessage(c.sys, &c.out, res, func(w io.Writer) {
+	return printWithSecret(c.sys, &c.out, res, res.GetSecret(), "get a new one with 'warifu webhook rotate-secret'", func(w io.Writer) {
 		if res.GetSecret() != "" {
 			output.Row(w, "# Give this secret to the receiver. It is shown only once.")
 			output.Row(w, res.GetSecret())

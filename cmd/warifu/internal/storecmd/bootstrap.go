@@ -125,20 +125,18 @@ func (b *bootstrapCommand) run(ctx context.Context, c *config.Config) (err error
 		return c.Target().WrapError("create a key in", err)
 	}
 	created := bootstrapKey{Key: text, ID: row.ID, Scopes: row.Scopes, Store: c.Target().String()}
+	recovery := "run the command again with --force, then revoke key " + row.ID
 	if file != nil {
-		created.Key, err = "", file.Write(text)
+		if err := file.Write(text); err != nil {
+			return b.sys.RescueSecret(text, recovery, err)
+		}
+		created.Key = ""
 	}
-	if err == nil {
-		err = b.print(created)
-	}
-	if err != nil {
-		return fmt.Errorf("key %s was created but could not be printed or saved; run the command again with --force, then revoke the lost key: %w", row.ID, err)
-	}
-	return nil
+	return b.sys.PrintSecret(created.Key, recovery, func(w io.Writer) error { return b.print(w, created) })
 }
 
-func (b *bootstrapCommand) print(created bootstrapKey) error {
-	return b.out.Write(b.sys.Stdout, created, func(w io.Writer) {
+func (b *bootstrapCommand) print(to io.Writer, created bootstrapKey) error {
+	return b.out.Write(to, created, func(w io.Writer) {
 		if b.file != "" {
 			output.Row(w, "# The key was written to "+output.Plain(b.file)+". It can administer all tenants in "+created.Store)
 		} else {
