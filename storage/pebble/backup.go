@@ -36,6 +36,15 @@ const (
 // ErrBackup means that a backup is incomplete, corrupt or unsupported. Restore another one.
 var ErrBackup = errors.New("invalid backup")
 
+// CheckNotBackup returns an error if dir holds a backup instead of a store.
+func CheckNotBackup(fs vfs.FS, dir string) error {
+	names, _ := fs.List(dir) // the directory may not exist yet, and Open reports other errors
+	if !slices.Contains(names, ManifestName) || slices.Contains(names, identityName) || hasRestoreMarker(names) {
+		return nil
+	}
+	return fmt.Errorf("%s is a backup, not a data directory; restore it into an empty directory with 'warifu restore from BACKUP --data DATA'", dir)
+}
+
 // Manifest describes a backup.
 type Manifest struct {
 	Format int `json:"format"`

@@ -357,3 +357,17 @@ func rewriteFile(t *testing.T, fs vfs.FS, path string, change func([]byte) []byt
 	must(t, err)
 	must(t, f.Close())
 }
+
+func TestOpeningABackupNamesTheRestoreAndLeavesItUnchanged(t *testing.T) {
+	t.Parallel()
+	clock := storagetest.NewClock(epoch)
+	fs, _ := diskWithBackup(t, clock)
+	before, err := fs.List("backup")
+	must(t, err)
+	if _, err := Open(Config{Dir: "backup", FS: fs, Clock: clock.Now}); err == nil || !strings.Contains(err.Error(), "warifu restore from") {
+		t.Errorf("Open = %v, want an error that names the restore command", err)
+	}
+	if after, err := fs.List("backup"); err != nil || len(after) != len(before) {
+		t.Errorf("the backup has %v, %v, want %v", after, err, before)
+	}
+}

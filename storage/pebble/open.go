@@ -31,6 +31,9 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
+	if err := CheckNotBackup(cfg.FS, cfg.Dir); err != nil { // before the lock adds a file to it
+		return nil, fmt.Errorf("open store: %w", err)
+	}
 	if err := makeDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}

@@ -43,6 +43,9 @@ func checkDataDir(dir string, now time.Time) []checkResult {
 func checkStoreExists(dir string) checkResult {
 	_, err := os.Stat(filepath.Join(dir, "STORE"))
 	if errors.Is(err, fs.ErrNotExist) {
+		if err := pebble.CheckNotBackup(vfs.Default, dir); err != nil {
+			return checkResult{"store", statusFail, err.Error()}
+		}
 		return checkResult{"store", statusWarn, dir + " has no store yet; the server creates one when it starts"}
 	}
 	if err != nil {

@@ -154,11 +154,23 @@ func (d *doctor) checkHealth(ctx context.Context) ([]checkResult, bool) {
 	case err != nil:
 		results = append(results, checkResult{"ready", statusFail, err.Error()})
 	case ready.status != http.StatusOK:
-		results = append(results, checkResult{"ready", statusFail, strings.Join(strings.Fields(ready.body), " ")})
+		results = append(results, d.explainStrictFailure(ctx, strings.Join(strings.Fields(ready.body), " "))...)
 	default:
 		results = append(results, checkResult{"ready", statusOK, strings.Join(strings.Fields(ready.body), " ")})
 	}
 	return slices.Concat(results, checkServerStoreTime(ready.body), checkServerJournal(ready.body)), true
+}
+
+// explainStrictFailure tells a server that is not ready from one that still gets traffic although
+// a check fails, as with a full disk.
+func (d *doctor) explainStrictFailure(ctx context.Context, checks string) []checkResult {
+	if plain, err := d.get(ctx, "/readyz"); err != nil || plain.status != http.StatusOK {
+		return []checkResult{{"ready", statusFail, checks}}
+	}
+	return []checkResult{
+		{"ready", statusOK, "the server accepts requests"},
+		{"health", statusFail, strings.TrimSuffix(checks, " not ready")},
+	}
 }
 
 func checkClockSkew(date time.Time, before, after time.Time) checkResult {
