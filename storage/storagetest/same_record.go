@@ -13,7 +13,7 @@ func SameRecord(a, b claim.Record) bool {
 	return a.Key == b.Key && a.Version == b.Version && a.State == b.State && a.Takeover == b.Takeover && a.Abandoned == b.Abandoned &&
 		a.Attempt == b.Attempt && a.AttemptID == b.AttemptID && a.Fence == b.Fence && a.EventTime == b.EventTime &&
 		a.ClaimedAt == b.ClaimedAt && a.GrantedAt == b.GrantedAt && a.LeaseUntil == b.LeaseUntil &&
-		a.HoldUntil == b.HoldUntil && a.ExpiresAt == b.ExpiresAt && a.EndedAt == b.EndedAt && a.Policy == b.Policy &&
+		a.HoldUntil == b.HoldUntil && a.ExpiresAt == b.ExpiresAt && a.EndedAt == b.EndedAt && a.GraceUntil == b.GraceUntil && a.Policy == b.Policy &&
 		slices.EqualFunc(a.Digests, b.Digests, sameDigest) && sameCompletion(a.Completion, b.Completion) &&
 		bytes.Equal(a.History, b.History)
 }
