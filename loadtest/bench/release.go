@@ -9,7 +9,7 @@ import (
 )
 
 // releaseDefault is the release that production and embedded must keep up with.
-const releaseDefault = "f9059ba2"
+const releaseDefault = "1736ecd4"
 
 // buildRelease builds a commit's server, and its version of this command, which has its SDK.
 func buildRelease(ctx context.Context, root, commit string) (*contender, error) {
