@@ -25,8 +25,8 @@ const (
 	noteName = "uptime/periods"
 	// heartbeatInterval is the pause between two heartbeats.
 	heartbeatInterval = 2 * time.Second
-	// silenceMax is the longest time between two heartbeats that is not an outage.
-	silenceMax = 5 * time.Second
+	// SilenceMax is the longest time between two heartbeats that is not an outage.
+	SilenceMax = 5 * time.Second
 )
 
 // Notes is the part of registry.Registry that holds the history.
@@ -77,7 +77,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 // needs no compare-and-swap: a server whose write was overwritten repeats it with its next heartbeat.
 // Calls must not overlap.
 func (t *Tracker) Heartbeat(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, silenceMax)
+	ctx, cancel := context.WithTimeout(ctx, SilenceMax)
 	defer cancel()
 	failures := t.failures.Load()
 	stored, now, err := t.read(ctx)
@@ -115,7 +115,7 @@ func (s *snapshot) next(stored []period, now claim.Time, failures int64) *snapsh
 
 // upUntil reports whether this server has seen no sign of an outage since the snapshot.
 func (s *snapshot) upUntil(now claim.Time, failures int64) bool {
-	return s.at != 0 && failures == s.failures && now.Sub(s.at).Abs() <= silenceMax
+	return s.at != 0 && failures == s.failures && now.Sub(s.at).Abs() <= SilenceMax
 }
 
 // historyAt does no I/O. Right after an outage, the snapshot is old, and so errs towards more grace.

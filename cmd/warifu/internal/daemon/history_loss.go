@@ -103,7 +103,7 @@ func (r *lossReporter) resumeClaims(ctx context.Context) error {
 // the store's own reports, whose marks know the lost interval.
 func (r *lossReporter) markLostChange(ctx context.Context) error {
 	lost := r.syncer.LatestLoss()
-	if lost == r.handled || len(r.store.HistoryLosses()) > 0 {
+	if lost == r.handled || r.alertOnly || len(r.store.HistoryLosses()) > 0 {
 		return nil
 	}
 	marks, err := tenant.ReadMarks(ctx, r.store.Registry())

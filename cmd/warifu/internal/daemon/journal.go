@@ -35,10 +35,10 @@ func (d *daemon) openJournal(comps *components, store *stores.Store, configured 
 		Store: store, Registry: store.Registry, Lenient: stores.Lenient(comps.directory.Table), Configured: stores.Configured(configured),
 		Clock: d.sys.Now, Pause: backoff.Sleep, Logger: d.log, Grace: d.config.JournalGrace,
 	}
+	var id string
 	if store.Database == nil {
 		job.Journal, err = journal.New(cfg)
 	} else {
-		var id string
 		if id, err = store.Database.ID(context.Background()); err != nil { // the store has its own timeout
 			return d.config.Target().WrapError("open", err)
 		}
@@ -53,7 +53,7 @@ func (d *daemon) openJournal(comps *components, store *stores.Store, configured 
 	}
 	comps.journal = job.Journal
 	if store.Database != nil {
-		comps.losses.receipt = &receiptFiles{store: store.Database, root: cfg.Dir, dir: job.Journal.Dir(), log: d.log}
+		comps.losses.receipt = &receiptFiles{store: store.Database, id: id, root: cfg.Dir, dir: job.Journal.Dir(), log: d.log}
 	}
 	comps.reconciler, err = settle.New(job)
 	return err

@@ -24,6 +24,7 @@ const receiptName = "RECEIPT"
 // during a failover would forget the only evidence of lost commits.
 type receiptFiles struct {
 	store *sqlstore.Store
+	id    string // the store's; clusters from one disk image look alike in every other way
 	root  string // of the journals on this machine
 	dir   string // of this server's journal
 	log   *slog.Logger
@@ -31,6 +32,11 @@ type receiptFiles struct {
 	proofs  []string // the files that prove a loss, until it is recorded
 	saved   []byte
 	failing bool
+}
+
+type storedReceipt struct {
+	Store string `json:"store"`
+	sqlstore.Receipt
 }
 
 // check must precede the first claim, and run. It reads the receipts of all journals, because a
@@ -42,14 +48,17 @@ func (f *receiptFiles) check(ctx context.Context) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		var receipt sqlstore.Receipt
+		var receipt storedReceipt
 		if err == nil {
 			err = json.Unmarshal(text, &receipt)
 		}
 		if err != nil {
 			return fmt.Errorf("read %s: %w; delete it, and run 'warifu restore mark' if the database has lost commits", path, err)
 		}
-		lost, err := f.store.CheckReceipt(ctx, &receipt)
+		if receipt.Store != f.id {
+			continue
+		}
+		lost, err := f.store.CheckReceipt(ctx, &receipt.Receipt)
 		if err != nil {
 			return err
 		}
@@ -70,8 +79,11 @@ func (f *receiptFiles) run(ctx context.Context) error {
 
 func (f *receiptFiles) save() {
 	receipt := f.store.Receipt()
-	text, err := json.Marshal(receipt)
-	if receipt == nil || bytes.Equal(text, f.saved) {
+	if receipt == nil {
+		return
+	}
+	text, err := json.Marshal(storedReceipt{f.id, *receipt})
+	if bytes.Equal(text, f.saved) {
 		return
 	}
 	for _, path := range f.proofs { // there is a receipt again, so their loss is recorded
