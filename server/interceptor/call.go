@@ -98,6 +98,9 @@ func (c *Call) Park() {
 	c.tenantSlot.Leave()
 }
 
+// Parked reports whether Park was called.
+func (c *Call) Parked() bool { return c.parked }
+
 // Contended tells the limiter to ignore this call's duration and error. Waiting
 // for a locked row says nothing about the store's capacity, and must not lower
 // the limit that all tenants share.

@@ -111,7 +111,7 @@ func (h *host) launch() *process {
 	h.t.Helper()
 	testbinary.Track(h.t)
 	cmd := subprocess.Command(cmp.Or(h.program, currentProgram), "serve", "--config", h.configPath())
-	cmd.Dir = h.dir
+	cmd.Dir, cmd.Env = h.dir, subprocess.Environ("STATE_DIRECTORY="+h.dir)
 	return &process{Process: subprocess.MustStart(h.t, cmd), t: h.t, key: h.key}
 }
 

@@ -3,6 +3,7 @@ package claimsvc
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/warifu/warifu/server/arbiter"
 	"github.com/warifu/warifu/server/interceptor"
@@ -19,7 +20,15 @@ type failedClaim struct {
 	policy       tenant.OnUnavailable
 	clientClosed bool // the request asked for FAIL_CLOSED
 	callerGone   bool
+	waited       time.Duration // for the store, by a caller that is gone
 }
+
+const (
+	// timeoutMin tells a caller that timed out on a hanging store from one that merely canceled.
+	timeoutMin = 2 * time.Second
+	// appendTimeout bounds a write to the journal, which goes on if the caller leaves.
+	appendTimeout = 5 * time.Second
+)
 
 // failsOpen reports whether a failed claim becomes UNPROTECTED. That requires an outage: the store
 // is unavailable, and this call has not seen a record for the event. A record would mean that the
@@ -30,6 +39,17 @@ type failedClaim struct {
 // it. Only the server fails open for that: an SDK cannot tell it from an operator's mark.
 func failsOpen(c failedClaim) bool {
 	return (apierr.IsOutage(c.err) || errors.Is(c.err, errUnrecorded)) && c.policy == tenant.FailOpen && !c.clientClosed && !c.callerGone
+}
+
+// mayRunUnanswered reports whether the caller timed out on a claim that would have failed open. An SDK
+// then fails open by itself, so the server must journal the claim although nobody gets its response.
+func mayRunUnanswered(c failedClaim) bool {
+	timedOut := c.callerGone && c.waited >= timeoutMin
+	c.callerGone = false
+	if errors.Is(c.err, arbiter.ErrNotSent) && !errors.Is(c.err, storage.ErrKeySeen) { // it was queued behind the hanging calls
+		c.err = storage.ErrUnavailable
+	}
+	return timedOut && failsOpen(c)
 }
 
 // trackingReader reads records for the checks that precede a claim. It remembers in
@@ -70,19 +90,24 @@ func (s *Service) applyFailurePolicy(ctx context.Context, cs *callState, call *i
 		}
 		apierr.NoteFailure(call, answers[i].Err)
 		closed := cs.FailsClosed(rs[i].Attempt)
-		if !failsOpen(failedClaim{
-			err: answers[i].Err, policy: cs.Policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil,
-		}) {
+		failed := failedClaim{err: answers[i].Err, policy: cs.Policy(rs[i].Key.Consumer).OnUnavailable, clientClosed: closed, callerGone: ctx.Err() != nil}
+		if failed.callerGone && !call.Parked() {
+			failed.waited = s.cfg.Clock().Sub(call.Began)
+		}
+		if failsOpen(failed) {
+			open = append(open, i)
+		} else if !mayRunUnanswered(failed) {
 			continue
 		}
-		open = append(open, i)
 		entries = append(entries, journal.Entry{
 			Key: rs[i].Key, Attempt: rs[i].Attempt, Digests: rs[i].Digests, KeyID: call.Principal.KeyID, RequestID: call.RequestID,
 		})
 	}
-	if len(open) == 0 {
+	if len(entries) == 0 {
 		return
 	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), appendTimeout)
+	defer cancel()
 	if err := s.cfg.Journal.Append(ctx, entries); err != nil {
 		for _, i := range open {
 			answers[i].Err = errors.Join(answers[i].Err, err) // the client gets the store error, and the log shows both

@@ -66,6 +66,14 @@ func TestFailsOpenOnlyOnAStoreOutageWithNothingKnownOfTheKey(t *testing.T) {
 		if f := apierr.ForWrite(err); f.Reason != row.reason || f.NotApplied() != row.notApplied {
 			t.Errorf("%v: reason %v, not applied = %t; want %v, %t", err, f.Reason, f.NotApplied(), row.reason, row.notApplied)
 		}
+		gone := failedClaim{err: err, policy: tenant.FailOpen, callerGone: true}
+		timedOut := gone
+		timedOut.waited = timeoutMin
+		want := row.failsOpen || errors.Is(err, arbiter.ErrNotSent) && !errors.Is(err, storage.ErrKeySeen)
+		if mayRunUnanswered(gone) || mayRunUnanswered(timedOut) != want {
+			t.Errorf("%v: journaled after a cancellation = %t and after a timeout = %t, want false and %t",
+				err, mayRunUnanswered(gone), mayRunUnanswered(timedOut), want)
+		}
 		for _, c := range []failedClaim{
 			{err: err, policy: tenant.FailClosed},
 			{err: err, policy: tenant.FailOpen, clientClosed: true},
