@@ -171,6 +171,7 @@ var longOfflineCommands = []operatorCommand{
 	{line: "backup {dir}/backup --data {dir}/data", only: embedded, long: true, toTheEnd: true},
 	{line: "backups verify {dir}/backup", only: embedded, long: true},
 	{line: "restore from {dir}/backup --data {dir}/restored --reason benchmark", only: embedded, long: true},
+	{line: "store adopt --data {dir}/restored --outdated --reason benchmark", only: embedded, long: true},
 	{line: "store copy --from {store} --to pebble:{dir}/copy", long: true},
 	{line: "store copy --to pebble:{dir}/copy --from {store}", long: true}, // resumes
 	{line: "store reopen --store {store} --yes"},

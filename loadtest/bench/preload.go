@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/uptime"
 	"github.com/warifu/warifu/loadtest/measure"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/storage/claim"
@@ -167,7 +168,8 @@ func leaveInDoubt(ctx context.Context, t *target) (err error) {
 	if _, err := client.Claim(ctx, warifu.Event{Consumer: "loadtest-hold", ID: inDoubtID}, warifu.WithLease(claim.LeaseMin)); err != nil {
 		return err
 	}
-	return backoff.Sleep(ctx, claim.LeaseMin)
+	// An uptime heartbeat must follow the lease's end, or the next server takes it for one in an outage.
+	return backoff.Sleep(ctx, claim.LeaseMin+uptime.SilenceMax)
 }
 
 // preload claims and completes j.Keys events directly through the storage driver.

@@ -35,8 +35,8 @@ func TestDebDeduplicatesOnPostgreSQL(t *testing.T) {
 	}
 	m.dpkgInstall(t) // an upgrade must keep the new configuration
 	checkCommand(t, m.startService(t).withEnv("WARIFU_API_KEY_FILE=/etc/warifu/shop.key"), "warifu")
-	if files, err := os.ReadDir(filepath.Join(m.root, "var/lib/warifu")); err != nil || len(files) > 0 {
-		t.Errorf("the embedded store's directory has %v (error %v), want it empty", files, err)
+	if files, err := os.ReadDir(filepath.Join(m.root, "var/lib/warifu")); err != nil || len(files) != 1 || files[0].Name() != "journals" {
+		t.Errorf("the state directory has %v (error %v), want only the journals and no embedded store", files, err)
 	}
 }
 
