@@ -148,7 +148,7 @@ func TestOnlyAConnectedCallerFailsOpenAndIsJournaled(t *testing.T) {
 	}()
 	call := &interceptor.Call{Principal: &tenant.Principal{KeyID: "k"}, RequestID: "r"}
 	failClaim := func(ctx context.Context, j *journal.Journal) arbiter.Answered {
-		s := New(Config{Journal: j})
+		s := New(Config{Journal: j, Clock: func() time.Time { return call.Began }})
 		state := failOpenCall(t)
 		requests := []claim.Request{{Key: claim.Key{Tenant: 1, Consumer: "c", EventID: "e"}, Attempt: claim.AttemptID{1}}}
 		results := []arbiter.Answered{{Err: storage.ErrUnknown}}
