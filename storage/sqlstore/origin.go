@@ -11,7 +11,10 @@ import (
 // A server that was stopped during a restore has no writes to look up. For its sake, a note says
 // which tables the data is in. A dump includes the note, so after a restore it names the old tables.
 
-const originNote = "store/origin"
+const (
+	originNote  = "store/origin"
+	checkedNote = "store/checked"
+)
 
 // origin identifies the store's tables. It survives restarts, failovers and VACUUM FULL. The zero
 // value means unknown.
@@ -25,7 +28,8 @@ var sqlOrigin = sqlText{postgres: `SELECT
 FROM pg_database AS d LEFT JOIN pg_class AS c ON c.oid = to_regclass('claims')
 WHERE d.datname = current_database()`}
 
-// checkedInstance is the note. It names the last instance on which a server resumed claims.
+// checkedInstance names the last instance on which a server resumed claims. It has its own note,
+// because a server of 0.2.0 rewrites the origin's during a rolling upgrade.
 type checkedInstance struct {
 	origin
 	Started claim.Time `json:"started_us"`
@@ -51,30 +55,31 @@ func (s *Store) DetectRestore(ctx context.Context) error {
 		return err
 	}
 	defer s.leave()
-	var doc []byte
+	var originDoc, checkedDoc []byte
 	var now claim.Time
 	var current *instance
 	err := s.exec(ctx, s.sweeps, readsUnconfirmed, func(t *txn) []query {
 		current = t.instance
-		return []query{noteQuery(originNote, &doc, &now)}
+		return []query{noteQuery(originNote, &originDoc, &now), noteQuery(checkedNote, &checkedDoc, &now)}
 	})
 	if err != nil {
 		return fmt.Errorf("sqlstore: check for a restore: %w", err)
 	}
-	var saved checkedInstance
+	var saved origin
+	var checked checkedInstance
 	m := &s.wal.mu
 	m.Lock()
 	defer m.Unlock()
-	if json.Unmarshal(doc, &saved) == nil && current.origin.replaces(saved.origin) {
+	if json.Unmarshal(originDoc, &saved) == nil && current.origin.replaces(saved) {
 		s.addLoss(ctx, HistoryLoss{ID: current.origin.lossID(), Until: now})
 	}
-	if s.cfg.PauseOnChange && saved != current.checked() {
+	if s.cfg.PauseOnChange && (json.Unmarshal(checkedDoc, &checked) != nil || checked != current.checked()) {
 		m.change.to = m.instance
 	}
 	return nil
 }
 
-// SaveOrigin stores the note that DetectRestore reads. It makes no query unless the database has
+// SaveOrigin stores the notes that DetectRestore reads. It makes no query unless the database has
 // changed since the last call. It also does nothing while a loss awaits AcknowledgeLoss, so that a
 // server that crashes before it has recorded the loss finds it again, or while a change is pending.
 func (s *Store) SaveOrigin(ctx context.Context) error {
@@ -82,7 +87,11 @@ func (s *Store) SaveOrigin(ctx context.Context) error {
 	if _, changed := s.PendingChange(); lost || changed || current.origin == (origin{}) || s.wal.saved.Load() == current {
 		return nil
 	}
-	doc, err := json.Marshal(current.checked())
+	originDoc, err := json.Marshal(current.origin)
+	if err != nil {
+		return err
+	}
+	checkedDoc, err := json.Marshal(current.checked())
 	if err != nil {
 		return err
 	}
@@ -90,7 +99,9 @@ func (s *Store) SaveOrigin(ctx context.Context) error {
 		return err
 	}
 	defer s.leave()
-	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query { return []query{putPermanentNote(originNote, doc)} })
+	err = s.exec(ctx, s.sweeps, writes, func(*txn) []query {
+		return []query{putPermanentNote(originNote, originDoc), putPermanentNote(checkedNote, checkedDoc)}
+	})
 	if err == nil {
 		s.wal.saved.Store(current)
 	}
