@@ -1,72 +1,63 @@
-"""Compares a serial `do` with a bare Claim and Complete through urllib3. `make python-bench` runs it."""
+"""Compares the SDK with its last release, on the embedded store. `make python-bench` runs it.
 
-import asyncio
+Each measurement is a process of its own, which runs benchmark_worker.py with one of the two versions.
+"""
+
 import statistics
+import subprocess
 import sys
-import time
-import uuid
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import urllib3
-from harness import Server
+from harness import ENV, ROOT, SOURCE, Server, extract_release
 
-import warifu
-
-ROUNDS, EVENTS, TARGET = 15, 300, 1.5  # TARGET is the largest allowed ratio to the time of the bare requests
-
-
-def contenders(server):
-    pool = urllib3.PoolManager(retries=False, timeout=5)
-    client, async_client = warifu.Client(server.url, api_key=server.key), warifu.AsyncClient(server.url, api_key=server.key)
-
-    def post(method, body):
-        url = f"{server.url}/warifu.v1.ClaimService/{method}"
-        return pool.request("POST", url, json=body, headers={"Authorization": f"Bearer {server.key}"}).json()
-
-    def bare(ids):
-        for event_id in ids:
-            identity = {"consumer": "bench", "eventId": event_id, "attemptId": str(uuid.uuid4())}
-            fence = post("Claim", identity)["grant"]["fence"]
-            completion = {"outcome": "SUCCEEDED", "result": "Im9rIg==", "contentType": "application/json"}
-            assert post("Complete", identity | {"fence": fence, "completion": completion})["accepted"]
-
-    def blocking(ids):
-        for event_id in ids:
-            assert not client.do(warifu.Event("bench", event_id), lambda _: "ok").replayed
-
-    async def handler(_):
-        return "ok"
-
-    async def with_asyncio(ids):
-        for event_id in ids:
-            assert not (await async_client.do(warifu.Event("bench", event_id), handler)).replayed
-
-    return {"two bare requests": bare, "Client.do": blocking, "AsyncClient.do": lambda ids: asyncio.run(with_asyncio(ids))}
+ROUNDS = 7
+SECONDS = 2
+# The client, its callers, and the least ratio to the release's rate.
+RATES = [("Client", 1, 0.95), ("AsyncClient", 1, 0.95), ("Client", 8, 0.95), ("Client", 64, 1), ("AsyncClient", 256, 5)]
+BURST, PAUSE_MAX = 30_000, 0.1
 
 
-def measure(run):
-    ids = [str(uuid.uuid4()) for _ in range(EVENTS)]
-    wall, cpu = time.perf_counter(), time.process_time()
-    run(ids)
-    return {"time": (time.perf_counter() - wall) / EVENTS, "client CPU": (time.process_time() - cpu) / EVENTS}
+def measure(server, source, *arguments):
+    env = ENV | {"WARIFU_URL": server.url, "WARIFU_API_KEY": server.key, "PYTHONPATH": str(source)}
+    command = [sys.executable, Path(__file__).with_name("benchmark_worker.py"), *map(str, arguments)]
+    return [float(figure) for figure in subprocess.check_output(command, env=env, timeout=600).split()]
+
+
+def compare_rates(server, released):
+    print(f"{'client':12} {'callers':>7} {'events/s':>9} {'released':>9} {'ratio':>6}  range")
+    for client, callers, target in RATES:
+        sources, rates = [ROOT / SOURCE, released], {ROOT / SOURCE: [], released: []}
+        for _ in range(ROUNDS):
+            sources.reverse()  # neither version always goes first
+            for source in sources:
+                rates[source] += measure(server, source, client, callers, SECONDS)
+        new, old = rates.values()
+        ratios = [a / b for a, b in zip(new, old, strict=True)]
+        ratio = statistics.median(ratios)
+        medians = f"{statistics.median(new):9.0f} {statistics.median(old):9.0f}"
+        print(f"{client:12} {callers:7} {medians} {ratio:6.2f}  {min(ratios):.2f}-{max(ratios):.2f}", flush=True)
+        if ratio < target:
+            yield f"{client} with {callers} callers is below {target} times the released rate"
+
+
+def compare_pauses(server):
+    rounds = [[measure(server, ROOT / SOURCE, kind, BURST) for kind in ("burst", "bare burst")] for _ in range(ROUNDS)]
+    (pause, seconds), (bare, _) = (map(statistics.median, zip(*side, strict=True)) for side in zip(*rounds, strict=True))
+    print(f"A burst of {BURST} events took {seconds:.1f} s.")
+    print(f"The loop's longest pause was {pause * 1e3:.0f} ms, and {bare * 1e3:.0f} ms without Warifu.")
+    if pause - bare > PAUSE_MAX:
+        yield f"the burst adds more than {PAUSE_MAX} s to the longest pause"
 
 
 def main():
     with TemporaryDirectory() as directory:
         server = Server(Path(directory))
         try:
-            runs = contenders(server)
-            rounds = [{name: measure(run) for name, run in runs.items()} for _ in range(1 + ROUNDS)][1:]  # drops the warm-up
+            missed = [*compare_rates(server, extract_release(Path(directory, "released"))), *compare_pauses(server)]
         finally:
             server.kill()
-    missed = False
-    for name in runs:
-        for metric in "time", "client CPU":
-            ratio = statistics.median(row[name][metric] / row["two bare requests"][metric] for row in rounds)
-            print(f"{name:18} {metric:10} {statistics.median(row[name][metric] for row in rounds) * 1e6:6.0f} µs  {ratio:.2f}")
-            missed = missed or (metric == "time" and ratio > TARGET)
-    sys.exit(f"a time exceeds {TARGET} times that of two bare requests" if missed else None)
+    sys.exit("\n".join(missed) or None)
 
 
 if __name__ == "__main__":

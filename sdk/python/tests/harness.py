@@ -1,5 +1,6 @@
 """Real servers for the tests, and proxies that inject faults in front of them."""
 
+import io
 import json
 import os
 import re
@@ -7,6 +8,7 @@ import signal
 import socket
 import socketserver
 import subprocess
+import tarfile
 import threading
 import time
 import uuid
@@ -22,6 +24,7 @@ import pytest
 import warifu
 
 ROOT = Path(__file__).parents[3]
+SOURCE = "sdk/python/src"
 TIMEOUT = 90
 ALL = 10**9  # as a number of requests or responses to lose
 ENV = {name: value for name, value in os.environ.items() if not name.startswith("WARIFU_")}
@@ -31,6 +34,19 @@ def setting(name):
     if not os.environ.get(name):
         pytest.fail(f"{name} is not set; run these tests with 'make python-test'")
     return os.environ[name]
+
+
+def lines_of(path):
+    return [line.strip() for line in (ROOT / path).read_text().splitlines() if line.strip() and not line.startswith("#")]
+
+
+def extract_release(folder):
+    """Puts the released package into the folder, and returns the folder."""
+    (commit,) = lines_of("deploy/release/released")
+    archive = subprocess.check_output(["git", "-c", "safe.directory=*", "archive", f"{commit}:{SOURCE}"], cwd=ROOT)
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        tar.extractall(folder)
+    return folder
 
 
 def until(condition):
@@ -107,8 +123,8 @@ class Process:
 class Server(Process):
     """A `warifu dev` process, with an API key for workers."""
 
-    def __init__(self, directory, *flags):
-        command = [setting("WARIFU_BINARY"), "dev", "--listen", "127.0.0.1:0", *flags]
+    def __init__(self, directory, *flags, port=0):
+        command = [setting("WARIFU_BINARY"), "dev", "--listen", f"127.0.0.1:{port}", *flags]
         super().__init__(command, directory / "server.log", cwd=directory, env=ENV)
         self.url = self.expect(r"listens on (http://127\.0\.0\.1:\d+)\D")[1]
         self._admin_key = directory / "warifu-data/dev.key"
@@ -200,19 +216,21 @@ class TCPProxy(_Background, socketserver.ThreadingTCPServer):
     def __init__(self, host, port):
         super().__init__(("127.0.0.1", 0), None)
         self.port, self._target = self.server_address[1], (host, port)
-        self._open, self._cut = set(), False
+        self.open, self._cut = set(), False
 
     def finish_request(self, near, _):
-        self._open.add(near)
-        if not self._cut:
-            with socket.create_connection(self._target) as far:
-                threading.Thread(target=_copy, args=[far, near], daemon=True).start()
-                _copy(near, far)
+        self.open.add(near)
+        with suppress(OSError):  # the target is down
+            if not self._cut:
+                with socket.create_connection(self._target) as far:
+                    threading.Thread(target=_copy, args=[far, near], daemon=True).start()
+                    _copy(near, far)
+        self.open.discard(near)
 
     @contextmanager
     def cut(self):
         self._cut = True
-        for connection in list(self._open):
+        for connection in list(self.open):
             with suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
         try:

@@ -1,20 +1,12 @@
 """The package against the released commit: code written for the release must keep working, apart from the listed breaks."""
 
-import io
 import shutil
-import subprocess
-import tarfile
 
 import griffe
 import pytest
-from harness import ROOT
+from harness import ROOT, SOURCE, extract_release, lines_of
 
-SOURCE = "sdk/python/src"
 PREFIX = "python: "
-
-
-def lines_of(path):
-    return [line.strip() for line in (ROOT / path).read_text().splitlines() if line.strip() and not line.startswith("#")]
 
 
 def breaks(old, new):
@@ -31,12 +23,7 @@ def breaks(old, new):
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    (commit,) = lines_of("deploy/release/released")
-    archive = subprocess.check_output(["git", "-c", "safe.directory=*", "archive", f"{commit}:{SOURCE}"], cwd=ROOT)
-    folder = tmp_path_factory.mktemp("released")
-    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        tar.extractall(folder)
-    return folder
+    return extract_release(tmp_path_factory.mktemp("released"))
 
 
 def test_released_api_has_only_the_listed_breaks(released):

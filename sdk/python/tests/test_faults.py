@@ -350,7 +350,7 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
 
     def parent(grant):
         process = multiprocessing.get_context("fork").Process(target=child)
-        with other._engine()._changed, other._engine().backlog._lock:  # as if another thread held them
+        with other._engine()._lock, other._engine().backlog._lock:  # as if another thread held them
             process.start()
         process.join(TIMEOUT)
         process.kill()
@@ -360,16 +360,41 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
     assert server.state(replace(event, id=f"{event.id}-child")) == "COMPLETED"
 
 
-def test_exit_sends_a_pending_release(proxy, server, event):
+def test_exit_sends_a_pending_release_of_a_dropped_client(proxy, server, event):
     program = f"""
-import warifu
+import contextlib, gc, warifu
 def refuse(_): raise warifu.Retryable
-warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease=300)
+with contextlib.suppress(warifu.WarifuError):
+    warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease=300)
+gc.collect()
 """
     proxy.lose_requests["Release"] = 3
     settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
-    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=TIMEOUT, check=False)
+    subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=TIMEOUT, check=True)
     assert server.state(event) == "RELEASED"
+
+
+@pytest.mark.parametrize("kind", [warifu.Client, warifu.AsyncClient])
+def test_dropped_client_closes_its_sockets(server, event, kind):
+    with TCPProxy("127.0.0.1", urlsplit(server.url).port) as proxy:
+        client = kind(f"http://127.0.0.1:{proxy.port}", api_key=server.key, timeout=30)
+        end = client.do(event, lambda _: 1)
+        assert (end if kind is warifu.Client else asyncio.run(end)).value == 1
+        assert proxy.open
+        del client, end
+        until(lambda: not proxy.open)
+
+
+def test_process_without_threads_runs_nothing(other, server, held_event, monkeypatch):
+    """It could not renew the lease."""
+
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    with monkeypatch.context() as patch, fails_with("OVERLOADED"):
+        patch.setattr(threading.Thread, "start", refuse)
+        other.do(held_event, never, lease=300)
+    assert other.do(held_event, lambda _: 1).value == 1
 
 
 def test_close_resends_an_interrupted_completion_while_its_lease_lasts(server, proxy, event, monkeypatch):

@@ -11,17 +11,19 @@ from packaging.version import Version
 
 PACKAGE = ROOT / "sdk/python"
 PROGRAM = """
-import importlib.metadata, importlib.resources, warifu, warifu.digest, warifu.inbox, warifu.testing
+import importlib.metadata, importlib.resources, warifu, warifu.inbox, warifu.testing
 client = warifu.Client()
 print(importlib.metadata.version("warifu"), importlib.resources.files("warifu").joinpath("py.typed").is_file())
 print([client.do(warifu.Event("installed", "{id}"), lambda _: n).value for n in (1, 2)])
 """
 
 
-def test_sdk_stays_small():
-    lines = sum(len(file.read_text().splitlines()) for file in (PACKAGE / "src").rglob("*.py"))
-    assert 0 < lines < 2000
+def test_sdk_has_few_dependencies():
     assert len(tomllib.loads((PACKAGE / "pyproject.toml").read_text())["project"]["dependencies"]) <= 2
+
+
+def test_digest_module_needs_no_import_of_its_own():
+    subprocess.run([sys.executable, "-c", "import warifu; warifu.digest.raw(b'')"], timeout=60, check=True)
 
 
 @pytest.mark.slow

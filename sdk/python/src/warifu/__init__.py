@@ -1,14 +1,16 @@
-"""The client for Warifu. See also `warifu.celery`, `warifu.digest`, `warifu.inbox` and `warifu.testing`."""
+"""The client for Warifu. See also `warifu.celery`, `warifu.inbox` and `warifu.testing`."""
 
-from warifu._client import AsyncClient, Client
-from warifu._delivery import Found, Recovery
+from warifu import digest
+from warifu._async_client import AsyncClient
+from warifu._client import Client
 from warifu._errors import ErrorKind, Reject, RejectedError, Retryable, WarifuError
 from warifu._event import Digest, Event, composite_key
 from warifu._lease import Grant, current_grant
+from warifu._recovery import Found, Recovery
 from warifu._result import Codec, Disposition, Result, Stored, disposition
 
 __all__ = [
     "AsyncClient", "Client", "Codec", "Digest", "Disposition", "ErrorKind", "Event", "Found", "Grant", "Recovery",
     "Reject", "RejectedError", "Result", "Retryable", "Stored", "WarifuError",
-    "composite_key", "current_grant", "disposition",
+    "composite_key", "current_grant", "digest", "disposition",
 ]  # fmt: skip

@@ -1,24 +1,21 @@
-"""The blocking client and the asyncio client."""
+"""The blocking client, and what it shares with the asyncio client."""
 
-import asyncio
 import inspect
 import os
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing
 from functools import wraps
 from pathlib import Path
-from typing import ClassVar, Unpack, cast
+from typing import ClassVar, Unpack
 
 from warifu._delivery import Delivery, Options
 from warifu._engine import Engine
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import HttpTransport
 from warifu._lease import Grant
+from warifu._recovery import Doubt, looking_up
 from warifu._result import Result
-
-_LOOKUP_TIMEOUT = 60
 
 
 class BaseClient:
@@ -56,12 +53,16 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         Pass the result or the exception to `disposition`.
         """
         with closing(Delivery[T](self._engine(), event, options)) as delivery:
-            step = delivery.claim()
+            step = delivery.run(delivery.claim())
+            if isinstance(step, Doubt):
+                with looking_up():
+                    found = step.recovery.lookup(event)
+                step = delivery.run(delivery.recover(step, found))
             if isinstance(step, Grant):
                 with delivery.handling(step) as finish:
                     finish(handler(step))
-                step = delivery.confirm()
-            return _unless_rejected(step)
+                step = delivery.run(delivery.confirm())
+            return unless_rejected(step)
 
     def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
@@ -95,84 +96,7 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         self.close()
 
 
-class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
-    """`Client` for asyncio. Requests and renewals run on threads, so a blocked event loop costs no lease."""
-
-    async def do[T](self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
-        """Like `Client.do`. It cancels a handler whose lease is lost, and then raises LEASE_LOST.
-
-        Cancelling this call releases a grant whose handler has not started, and does not stop a completion.
-        """
-        engine, loop = self._engine(), asyncio.get_running_loop()
-
-        def resolve(found: object) -> object:
-            return asyncio.run_coroutine_threadsafe(found, loop).result(_LOOKUP_TIMEOUT) if inspect.iscoroutine(found) else found
-
-        delivery = Delivery[T](engine, event, options)
-        last: Future[Result[T] | Grant] = engine.executor.submit(delivery.claim, resolve)
-        try:
-            step = await asyncio.wrap_future(last)
-            if isinstance(step, Grant):
-                with delivery.handling(step) as finish:
-                    async with _cancel_when_lost(step):
-                        value = handler(step)  # a plain function has already had its effect
-                        finish(await value if inspect.isawaitable(value) else cast(T, value))
-                last = engine.executor.submit(delivery.confirm)
-                step = cast(Result[T], await asyncio.wrap_future(last))
-            return _unless_rejected(step)
-        finally:  # after a cancellation, the last step's thread may still be waiting for the server
-            last.add_done_callback(lambda _: delivery.close())
-
-    def once[**P, T](
-        self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
-    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[object, object, T]]]:
-        """Like `Client.once`, for an async function."""
-
-        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[object, object, T]]:
-            event_of = event_reader(function, consumer, event_id, digests)
-
-            @wraps(function)
-            async def call(*args: P.args, **kwargs: P.kwargs) -> T:
-                result = await self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options)
-                return result.value
-
-            return call
-
-        return decorate
-
-    async def close(self) -> None:
-        """Like `Client.close`."""
-        await asyncio.to_thread(self._close)
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-
-def _unless_rejected[T](result: Result[T]) -> Result[T]:
+def unless_rejected[T](result: Result[T]) -> Result[T]:
     if result.stored.outcome == "REJECTED":
         _ = result.value  # raises RejectedError
     return result
-
-
-@asynccontextmanager
-async def _cancel_when_lost(grant: Grant) -> AsyncIterator[None]:
-    loop = asyncio.get_running_loop()
-    limit = asyncio.timeout(None)
-    timer = loop.call_later(min(grant.remaining, 1), lambda: watch())
-
-    def watch() -> None:
-        nonlocal timer
-        if grant.lost:
-            limit.reschedule(loop.time())
-        else:  # a renewal can also learn of a loss before the lease's end
-            timer = loop.call_later(min(grant.remaining, 1), watch)
-
-    try:
-        async with limit:
-            yield
-    except TimeoutError:
-        if limit.expired():
-            grant.check()
-        raise
-    finally:
-        timer.cancel()

@@ -1,22 +1,23 @@
 """One delivery of an event, from its claim to its completion. Both clients run these steps."""
 
 import random
-import time
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Literal, TypedDict
 
 from warifu import _result, _wire
 from warifu._backlog import Report, ReportKind
+from warifu._calls import Call
 from warifu._engine import Engine
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import Event
-from warifu._http import deadline
 from warifu._lease import Grant, Lease, running
+from warifu._recovery import Doubt, Found, Recovery
 from warifu._result import JSON, Codec, Result, Stored
+from warifu._steps import Pause, Steps, Task, deadline
 
 _CLAIM_TRIES = 3
 _DECISIONS = {
@@ -27,24 +28,6 @@ _DECISIONS = {
 }
 
 
-@dataclass(frozen=True)
-class Found:
-    """A lookup's answer if the effect happened. Duplicates get `value`."""
-
-    value: object = None
-
-
-@dataclass(frozen=True)
-class Recovery:
-    """Resolves an event in doubt. `lookup` runs once `delay` seconds have passed since the lease expired.
-
-    It returns `Found` if any attempt had the effect, returns None if none did, and raises if it cannot tell.
-    """
-
-    delay: float
-    lookup: Callable[[Event], Found | Awaitable[Found | None] | None]
-
-
 class Options(TypedDict, total=False):
     lease: float | None  # in seconds; the default is the consumer's
     codec: Codec
@@ -52,7 +35,7 @@ class Options(TypedDict, total=False):
 
 
 class Delivery[T]:
-    """Only `claim` and `confirm` block. Call `close` after the last step, whatever happened."""
+    """Pass the steps of `claim`, `recover` and `confirm` to `run` or `start`. Call `close` at the end, whatever happened."""
 
     def __init__(self, engine: Engine, event: Event, options: Options) -> None:
         if unknown := options.keys() - Options.__optional_keys__:
@@ -70,44 +53,50 @@ class Delivery[T]:
         self._known = False  # the event has run or may be running, here or elsewhere
         self._lease: Lease | None = None
         self._report: Report | None = None
+        self._task: Task[object] | None = None  # the last steps that ran in the background
         self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
         self._may_fail_open = engine.enter(event)
 
-    def claim(self, resolve: Callable[[object], object] = lambda found: found) -> Result[T] | Grant:
-        """`resolve` awaits what an async lookup returns."""
+    def run[R](self, steps: Steps[R]) -> R:
+        """Blocks until the steps have ended."""
+        return self.start(steps).wait() if self._engine.batching else self._engine.run_here(steps)
+
+    def start[R](self, steps: Steps[R]) -> Task[R]:
+        task = self._engine.background.start(steps)
+        self._task = task
+        return task
+
+    def claim(self) -> Steps[Result[T] | Grant | Doubt]:
         answered = True
         for report in self._engine.backlog.of(self._event):  # the server may not know how earlier attempts ended
-            answered = answered and self._engine.backlog.send(report)
+            answered = answered and (yield from self._engine.backlog.send(report))
             if report.stored and not answered:
                 return self._replay_unconfirmed(report, report.stored)
         if recovery := self._options.get("recovery"):
-            self._engine.require_hold(self._event.consumer)
-        answer, sent = self._send_claim({})
-        doubt = answer.child("doubt")
-        if not recovery or not doubt.fields:
-            return self._decide(answer, sent)
+            yield from self._engine.require_hold(self._event.consumer)
+        call = yield from self._send_claim({})
+        if not recovery or not (doubt := call.answer().child("doubt")).fields:
+            return self._decide(call)
         if (left := recovery.delay - doubt.seconds("age")) > 0:
             raise WarifuError("IN_PROGRESS", "an earlier attempt's effect may still appear", retry_after=left)
-        try:
-            found = resolve(recovery.lookup(self._event))
-        except Exception as cause:
-            raise WarifuError("IN_DOUBT", f"the lookup failed: {cause!r}") from cause
-        return self._recover({"recoverFence": doubt.get("fence", "")}, found)
+        return Doubt(recovery, doubt.get("fence", ""))
 
-    def _recover(self, fields: _wire.Body, found: object) -> Result[T] | Grant:
+    def recover(self, doubt: Doubt, found: object) -> Steps[Result[T] | Grant]:
+        """`found` is what the lookup returned."""
+        fields: _wire.Body = {"recoverFence": doubt.fence}
         if found is None:
-            return self._decide(*self._send_claim(fields))
+            return self._decide((yield from self._send_claim(fields)))
         if not isinstance(found, Found):
             raise WarifuError("IN_DOUBT", f"the lookup must return Found or None, not {type(found).__name__}")
         result: Result[T] = _result.fresh("SUCCEEDED", found.value, self._codec)
         try:
-            answer, sent = self._send_claim(fields | {"record": _wire.completion(result.stored, omit=False)})
+            call = yield from self._send_claim(fields | {"record": _wire.completion(result.stored, omit=False)})
         except WarifuError as error:
             if error.kind != "INVALID":
                 raise
-            answer, sent = self._send_claim(fields | {"record": _wire.completion(result.stored, omit=True)})
-        if answer.enum("decision", "DECISION_") != "GRANTED":
-            return self._decide(answer, sent)
+            call = yield from self._send_claim(fields | {"record": _wire.completion(result.stored, omit=True)})
+        if call.answer().enum("decision", "DECISION_") != "GRANTED":
+            return self._decide(call)
         self._state = "used"
         return replace(result, replayed=True)
 
@@ -144,28 +133,35 @@ class Delivery[T]:
         finally:
             running.reset(token)
 
-    def confirm(self) -> Result[T]:
+    def confirm(self) -> Steps[Result[T]]:
         """Sends the handler's outcome. It waits for a completion while the lease lasts, and then leaves it queued."""
         report = self._report
-        if report and report.kind != "unprotected run" and not self._engine.backlog.send(report):
-            report.answered.wait(min(report.due, deadline.get()) - time.monotonic())
+        if report and report.kind != "unprotected run":
+            yield from self._engine.backlog.confirm(report, min(report.due, deadline.get()))
         if isinstance(self.end, WarifuError):
             raise self.end
-        if report and report.kind == "completion" and (report.error or not report.answered.is_set()):
+        if report and report.kind == "completion" and (report.error or not report.answered):
             error = _unconfirmed(report)
             error.applied = True
             raise error
         return self.end
 
     def close(self) -> None:
+        """After a cancellation, steps may still be waiting for the server. The delivery then ends with them."""
+        if self._task:
+            self._task.on_done(self._end)
+        else:
+            self._end()
+
+    def _end(self) -> None:
         if self._lease:
             self._lease.stop()
         if self._state == "unused":
-            self._add_report("abandoned attempt", {"evidence": "EVIDENCE_NOT_STARTED"}, delay=0)
+            self._add_report("abandoned attempt", {"evidence": "EVIDENCE_NOT_STARTED"})
         self._engine.leave(self._event, known=self._known)
 
-    def _send_claim(self, fields: _wire.Body) -> tuple[_wire.Message, float]:
-        """Returns the answer, and when the try that got it was sent."""
+    def _send_claim(self, fields: _wire.Body) -> Steps[Call]:
+        """Returns the try that got an answer."""
         request = self._identity | self._lease_field | fields | {"digests": _wire.digests(self._event)}
         if self._event.time:
             request["eventTime"] = self._event.time.astimezone(UTC).isoformat()
@@ -174,32 +170,33 @@ class Delivery[T]:
         tries = 0
         while True:
             tries += 1
-            sent = time.monotonic()
             self._state = "unused"  # before the call, which a signal may interrupt
+            yield (call := Call("Claim", request))
             try:
-                answer = _wire.call(self._engine.transport, "Claim", request)
+                answer = call.answer()
             except WarifuError as error:
                 self._unanswered = self._unanswered or not error.not_applied
                 self._state = "unused" if self._unanswered else "unsent"
                 temporary = error.kind in ("UNAVAILABLE", "OVERLOADED", "INTERNAL") and error.retry_after <= 2
                 if not temporary or tries == _CLAIM_TRIES:
                     raise
-                time.sleep(max(error.retry_after, 0.05 * 2**tries) * random.uniform(1, 1.5))
+                yield Pause(max(error.retry_after, 0.05 * 2**tries) * random.uniform(1, 1.5))
                 continue
             self._known = True
             decision = answer.enum("decision", "DECISION_")
             if decision == "DUPLICATE" or (decision in _DECISIONS and not self._unanswered):
                 self._state = "unsent"
-            return answer, sent
+            return call
 
-    def _decide(self, answer: _wire.Message, sent: float) -> Result[T] | Grant:
+    def _decide(self, call: Call) -> Result[T] | Grant:
+        answer = call.answer()
         match answer.enum("decision", "DECISION_"):
             case "GRANTED":
                 grant = answer.child("grant")
                 if not (fence := grant.get("fence", "")).isdecimal():
                     raise _wire.malformed("grant")
                 renewal = self._identity | {"fence": fence} | self._lease_field
-                self._lease = Lease(self._engine.transport, self._engine.urgent, renewal, sent, grant.seconds("leaseRemaining"))
+                self._lease = Lease(self._engine.background, renewal, call.sent, grant.seconds("leaseRemaining"))
                 return Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease)
             case "UNPROTECTED":
                 return Grant(self._event, self._attempt_id)
@@ -222,14 +219,14 @@ class Delivery[T]:
         if grant.unprotected:
             fields["evidence"] = "EVIDENCE_RAN" if stored else "EVIDENCE_MAY_HAVE_RUN"
             fields |= {"ranAt": started.isoformat(), "digests": _wire.digests(self._event)}
-            self._report = self._add_report("unprotected run", fields, stored, delay=0)
+            self._report = self._add_report("unprotected run", fields, stored)
         elif stored:
             self._report = self._add_report("completion", fields | {"fence": str(grant.fence)}, stored)
             self._report.due = self._report.created + max(grant.remaining, self._engine.timeout)
 
-    def _add_report(self, kind: ReportKind, fields: _wire.Body, stored: Stored | None = None, delay: float = 1) -> Report:
-        report = Report(kind, self._event, self._identity | fields, stored)
-        self._engine.backlog.add(report, delay)
+    def _add_report(self, kind: ReportKind, fields: _wire.Body, stored: Stored | None = None) -> Report:
+        report = Report(kind, self._event, self._identity | fields, self._engine, stored)
+        self._engine.backlog.add(report)
         return report
 
 

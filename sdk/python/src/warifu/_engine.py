@@ -1,43 +1,57 @@
 """What a client's deliveries share within one process."""
 
+import asyncio
 import atexit
 import os
-import threading
 import time
 from collections import Counter, OrderedDict
-from concurrent.futures import ThreadPoolExecutor
+from weakref import WeakSet
 
-from warifu import _wire
+from warifu import _steps, _threads
 from warifu._backlog import Backlog
+from warifu._calls import Transport
 from warifu._errors import WarifuError
 from warifu._event import Event
-from warifu._scheduler import Scheduler
+from warifu._loop import LoopState
+from warifu._steps import Background, Steps
 
-_THREADS_MAX = 64
 _KNOWN_MAX = 65_536
 _POLICY_KEPT = 30
-_open: dict[Engine, int] = {}  # with its process, because a child inherits this
+_UNBATCHED_MAX = 4  # for so few deliveries, the switches to another thread cost more than a batch saves
+_open: WeakSet[Engine] = WeakSet()  # weak, so that a dropped client's sockets are closed
 
 
 class Engine:
     """A forked child has its own engine. It must not use its parent's connections, locks or reports."""
 
-    def __init__(self, transport: _wire.Transport, timeout: float) -> None:
-        self.transport, self.timeout = transport, timeout
-        self.urgent = Scheduler(_THREADS_MAX)
-        self.backlog = Backlog(transport, self.urgent, Scheduler(4))
-        self.executor = ThreadPoolExecutor(_THREADS_MAX, "warifu")  # for AsyncClient
-        self._changed = threading.Condition()
+    def __init__(self, transport: Transport, timeout: float) -> None:
+        self.timeout, self.pid = timeout, os.getpid()
+        self.background = Background(transport, timeout)
+        self.backlog = Backlog(self.background)
+        self.loops: dict[asyncio.AbstractEventLoop, LoopState] = {}  # those with a delivery of an AsyncClient
+        self._transport = transport
+        self._lock = _threads.new_lock()
         self._deliveries: Counter[tuple[str, str]] = Counter()
         self._known: OrderedDict[int, None] = OrderedDict()  # hashes suffice, because a collision only fails closed
         self._hold_until: dict[str, float] = {}
         self._closed = False
-        _open[self] = os.getpid()
+        _open.add(self)
+
+    @property
+    def batching(self) -> bool:
+        """Whether a blocking caller leaves its calls to the background. Another greenlet could block a greenlet's call."""
+        return len(self._deliveries) > _UNBATCHED_MAX or _threads.green()
+
+    def run[T](self, steps: Steps[T]) -> T:
+        return self.background.start(steps).wait() if self.batching else self.run_here(steps)
+
+    def run_here[T](self, steps: Steps[T]) -> T:
+        return _steps.run_here(steps, self._transport)
 
     def enter(self, event: Event) -> bool:
         """Counts a delivery, and returns whether it may fail open: this client neither runs its event nor knows it."""
         key = event.consumer, event.id
-        with self._changed:
+        with self._lock:
             if self._closed:
                 raise WarifuError("CLOSED", "the client is closed")
             if self.backlog.full:
@@ -47,7 +61,7 @@ class Engine:
 
     def leave(self, event: Event, *, known: bool) -> None:
         key = event.consumer, event.id
-        with self._changed:
+        with self._lock:
             if known:
                 self._known[hash(key)] = None
             if len(self._known) > _KNOWN_MAX:
@@ -55,30 +69,31 @@ class Engine:
             self._deliveries[key] -= 1
             if not self._deliveries[key]:
                 del self._deliveries[key]
-                self._changed.notify_all()
 
-    def require_hold(self, consumer: str) -> None:
+    def require_hold(self, consumer: str) -> Steps[None]:
         """Under REGRANT, the server would grant a crashed attempt's event without any lookup."""
         if self._hold_until.get(consumer, 0) > time.monotonic():
             return
-        policy = _wire.call(self.transport, "GetPolicy", {"consumer": consumer}).child("policy")
+        policy = (yield from _steps.call("GetPolicy", {"consumer": consumer})).child("policy")
         if policy.enum("onLeaseLoss", "ON_LEASE_LOSS_") != "HOLD":
             raise WarifuError("PERMISSION_DENIED", f"recovery needs the consumer {consumer} to have the policy HOLD")
         self._hold_until[consumer] = time.monotonic() + _POLICY_KEPT
 
     def close(self) -> None:
-        with self._changed:
+        with self._lock:
             self._closed = True
-            idle = self._changed.wait_for(lambda: not self._deliveries, self.timeout)
+        deadline = time.monotonic() + self.timeout
+        while self._deliveries and time.monotonic() < deadline:
+            time.sleep(0.01)
+        idle = not self._deliveries
         self.backlog.drain(time.monotonic() + self.timeout)
-        if idle:  # otherwise a handler may still need a thread and the exit handler
-            self.executor.shutdown()
-            _open.pop(self, None)
-        self.transport.close()
+        if idle:  # otherwise a handler's completion may still need the exit handler
+            _open.discard(self)
+        self._transport.close()
 
 
 @atexit.register
 def close_all() -> None:
-    for engine, pid in list(_open.items()):
-        if pid == os.getpid():
+    for engine in list(_open):
+        if engine.pid == os.getpid():  # a child inherits its parent's engines
             engine.close()

@@ -1,21 +1,20 @@
 """Sends Connect's JSON requests with urllib3."""
 
-import json
-import math
 import os
 import re
 import ssl
 import time
-from contextvars import ContextVar
 from pathlib import Path
 
 import urllib3
 from urllib3.exceptions import ConnectTimeoutError, HTTPError, ReadTimeoutError
 
+from warifu import _threads
 from warifu._errors import ErrorKind, WarifuError
-from warifu._wire import Body, Message, server_error
+from warifu._steps import deadline
+from warifu._wire import Message, server_error
 
-_IDLE_CONNECTIONS_MAX = 128
+_IDLE_CONNECTIONS_MAX = 32
 _URL = re.compile(r"https?://(\[[0-9a-fA-F:]+\]|[\w.-]+)(:(?P<port>\d{1,5}))?(?P<path>(/[^?#\s]*)?)")
 _KEY = re.compile(r"[!-~]{1,4096}")
 # For a response without a Connect error, which comes from a proxy.
@@ -23,7 +22,6 @@ _KIND_BY_STATUS: dict[int, ErrorKind] = {
     400: "INTERNAL", 401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 413: "INVALID",
     **dict.fromkeys((429, 502, 503, 504), "UNAVAILABLE"),
 }  # fmt: skip
-deadline = ContextVar("warifu_deadline", default=math.inf)  # for the caller's own requests, on the monotonic clock
 
 
 class HttpTransport:
@@ -43,10 +41,10 @@ class HttpTransport:
             ssl_context = ssl.create_default_context()  # or each connection would load the certificates
         self._url, self._timeout, self._path = url, timeout, f"{parts['path'].rstrip('/')}/warifu.v1.ClaimService/"
         self._headers = {"Content-Type": "application/json", "Connect-Timeout-Ms": str(round(timeout * 1000))}
-        self._pools = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, ssl_context=ssl_context)
-        self._pool = self._pools.connection_from_url(url)  # saves parsing the URL for each request
+        self._ssl_context = ssl_context
+        self._pools: dict[int | None, urllib3.HTTPConnectionPool] = {}  # by the owner of their sockets
 
-    def call(self, method: str, body: Body) -> Message:
+    def post(self, method: str, body: str) -> Message:
         """If the server refuses the key, this tries the one that its file now holds."""
         key = self._key
         try:
@@ -60,15 +58,21 @@ class HttpTransport:
 
     def close(self) -> None:
         """Closes the idle connections. Requests in flight and later ones still work."""
-        self._pools.clear()
-        self._pool = self._pools.connection_from_url(self._url)
+        self._pools.pop(_threads.socket_owner(), None)  # urllib3 closes a pool that no request uses any more
 
-    def _post(self, method: str, body: Body, key: str) -> Message:
+    def _pool(self) -> urllib3.HTTPConnectionPool:
+        owner = _threads.socket_owner()
+        if not (pool := self._pools.get(owner)):
+            pools = urllib3.PoolManager(maxsize=_IDLE_CONNECTIONS_MAX, retries=False, ssl_context=self._ssl_context)
+            pool = self._pools[owner] = pools.connection_from_url(self._url)
+        return pool
+
+    def _post(self, method: str, body: str, key: str) -> Message:
         if (timeout := min(self._timeout, deadline.get() - time.monotonic())) <= 0:
             raise WarifuError("UNAVAILABLE", f"no time is left for {method}")
-        headers, data = self._headers | {"Authorization": f"Bearer {key}"}, json.dumps(body).encode()
+        headers, data = self._headers | {"Authorization": f"Bearer {key}"}, body.encode()
         try:
-            response = self._pool.urlopen("POST", self._path + method, data, headers, redirect=False, timeout=timeout)
+            response = self._pool().urlopen("POST", self._path + method, data, headers, redirect=False, timeout=timeout)
         except HTTPError as cause:
             if isinstance(cause, ReadTimeoutError):
                 self.close()  # the idle connections may lead to the same frozen server

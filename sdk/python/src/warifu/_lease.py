@@ -2,16 +2,16 @@
 
 import math
 import random
-import threading
 import time
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
-from warifu import _wire
+from warifu import _threads, _wire
+from warifu._calls import Call
 from warifu._errors import WarifuError
 from warifu._event import Event
 from warifu._result import log
-from warifu._scheduler import Scheduler
+from warifu._steps import Background, Steps
 
 _RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
 
@@ -19,13 +19,15 @@ _RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
 class Lease:
     """Times are on the monotonic clock. They count from when a request was sent, so they never overestimate."""
 
-    def __init__(self, transport: _wire.Transport, scheduler: Scheduler, request: _wire.Body, sent: float, length: float) -> None:
-        self._transport, self._scheduler, self._request = transport, scheduler, request
-        self._lock = threading.Lock()
+    def __init__(self, background: Background, request: _wire.Body, sent: float, length: float) -> None:
+        self._background, self._request, self._length = background, request, length
+        self._lock = _threads.new_lock()
         self._margin = min(length / 10, 1)  # leaves a handler time to stop before another attempt can start
         self._deadline = sent + length - self._margin
         self._renewing = True
+        self._last: Call | None = None  # the last renewal
         self._schedule(1 / 3)
+        background.dispatcher.add_lease(length)
 
     def remaining(self) -> float:
         return max(self._deadline - time.monotonic(), 0)
@@ -33,21 +35,28 @@ class Lease:
     def stop(self) -> None:
         with self._lock:
             self._renewing = False
-            self._scheduler.remove(self._renew)
+            self._background.scheduler.remove(self._on_due)
+        self._background.dispatcher.remove_lease(self._length)
 
     def _schedule(self, fraction: float) -> None:
         if self._renewing:
-            self._scheduler.add(self._renew, max(self.remaining() * fraction * random.uniform(0.8, 1.2), _RENEWAL_DELAY_MIN))
+            delay = self.remaining() * fraction * random.uniform(0.8, 1.2)
+            self._background.scheduler.add(self._on_due, max(delay, _RENEWAL_DELAY_MIN))
 
-    def _renew(self) -> None:
+    def _on_due(self) -> None:
         with self._lock:
             if not self._renewing or not self.remaining():
                 return
             # The next try is due even if this one hangs, or one frozen server could cost the lease.
             self._schedule(1 / 6)
-        sent = time.monotonic()
+        if not (self._last and self._last.queued):  # a second one would only lengthen the queue
+            self._last = Call("Extend", self._request)
+            self._background.start(self._renew(self._last))
+
+    def _renew(self, call: Call) -> Steps[None]:
+        yield call
         try:
-            answer = _wire.call(self._transport, "Extend", self._request)
+            answer = call.answer()
             status, length = answer.enum("status", "STATUS_"), answer.seconds("leaseRemaining")
         except WarifuError as error:
             log.info("a lease of %s was not renewed: %s", self._request["consumer"], error)
@@ -56,7 +65,7 @@ class Lease:
             if status == "STALE":
                 self._deadline = 0
             elif status == "OK" and self.remaining():  # a handler may have seen the loss, so it is final
-                self._deadline = max(self._deadline, sent + length - self._margin)
+                self._deadline = max(self._deadline, call.sent + length - self._margin)
                 self._schedule(1 / 3)
 
 

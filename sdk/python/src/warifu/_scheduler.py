@@ -1,74 +1,74 @@
-"""Runs delayed jobs on a bounded number of background threads."""
+"""Runs delayed jobs on one background thread."""
 
 import math
-import threading
 import time
 from collections.abc import Callable
-from contextvars import Context
+from contextlib import suppress
+from queue import Empty
 
+from warifu import _threads
 from warifu._result import log
 
 Job = Callable[[], object]
 
-_TICK = 0.02  # bounds how often the timer scans the jobs
+_TICK = 0.02  # the jobs of one tick run together, so that their calls share a batch
 
 
 class Scheduler:
-    """Unlike an executor's, its threads keep working after the main thread has ended, and delay no exit."""
+    """A job must not block, because it would delay the renewals."""
 
-    def __init__(self, threads_max: int) -> None:
-        self._slots = threading.Semaphore(threads_max)
-        self._changed = threading.Condition()
-        self._due: dict[Job, float] = {}
-        self._wake_at = math.inf
-        self._timer: threading.Thread | None = None
+    def __init__(self) -> None:
+        self._lock = _threads.new_lock()
+        self._doorbell = _threads.new_doorbell()
+        self._jobs_by_tick: dict[int, dict[Job, None]] = {}
+        self._tick_by_job: dict[Job, int] = {}
+        self._wake_at: float | None = None  # None while no thread runs
 
     def add(self, job: Job, delay: float) -> None:
-        """Schedules a job, or moves it if it is scheduled."""
-        with self._changed:
-            self._due[job] = time.monotonic() + delay
-            if self._timer is None:
-                self._timer = _start(self._dispatch)
-            elif self._due[job] < self._wake_at:
-                self._changed.notify()
+        """Schedules a job, or moves it if it is scheduled. Raises OVERLOADED if the process is out of threads."""
+        tick = math.ceil((time.monotonic() + delay) / _TICK)
+        with self._lock:
+            if self._wake_at is None:
+                _threads.start(self._run)
+                self._wake_at = 0
+            elif tick * _TICK < self._wake_at:
+                self._doorbell.put(None)
+                self._wake_at = 0
+            self._remove(job)
+            self._jobs_by_tick.setdefault(tick, {})[job] = None
+            self._tick_by_job[job] = tick
 
     def remove(self, job: Job) -> None:
-        with self._changed:
-            self._due.pop(job, None)
+        with self._lock:
+            self._remove(job)
 
-    def _dispatch(self) -> None:
-        while jobs := self._wait_for_jobs():
+    def _remove(self, job: Job) -> None:
+        if (tick := self._tick_by_job.pop(job, None)) is not None:
+            del self._jobs_by_tick[tick][job]
+            if not self._jobs_by_tick[tick]:
+                del self._jobs_by_tick[tick]
+
+    def _run(self) -> None:
+        while (sleep := self._run_next_tick()) is not None:
+            with suppress(Empty):
+                self._doorbell.get(timeout=sleep)
+
+    def _run_next_tick(self) -> float | None:
+        """Returns the seconds to sleep, or None if the thread must end."""
+        with self._lock:
+            if not self._jobs_by_tick:
+                self._wake_at = None
+                return None
+            tick, now = min(self._jobs_by_tick), time.monotonic()
+            if tick * _TICK > now:
+                self._wake_at = min(tick * _TICK, now + _threads.IDLE_MAX)
+                return self._wake_at - now
+            jobs = self._jobs_by_tick.pop(tick)
             for job in jobs:
-                self._slots.acquire()
-                if not _start(self._run, job):
-                    self._slots.release()
-
-    def _wait_for_jobs(self) -> list[Job]:
-        """Returns the jobs that are due, oldest first. The timer ends when none is scheduled."""
-        with self._changed:
-            while self._due:
-                now = time.monotonic()
-                if jobs := sorted((job for job, due in self._due.items() if due <= now), key=self._due.__getitem__):
-                    for job in jobs:
-                        del self._due[job]
-                    return jobs
-                self._wake_at = max(min(self._due.values()), now + _TICK)
-                self._changed.wait(self._wake_at - now)
-            self._timer = None
-            return []
-
-    def _run(self, job: Job) -> None:
-        try:
-            job()
-        finally:
-            self._slots.release()
-
-
-def _start(target: Callable[..., None], *args: Job) -> threading.Thread | None:
-    thread = threading.Thread(target=Context().run, args=(target, *args), name="warifu", daemon=True)
-    try:
-        thread.start()
-    except RuntimeError as error:  # the interpreter is exiting, or the process is out of threads
-        log.warning("cannot start a background thread: %s", error)
-        return None
-    return thread
+                del self._tick_by_job[job]
+        for job in jobs:
+            try:
+                job()
+            except Exception:
+                log.exception("a background job failed")
+        return 0

@@ -3,7 +3,7 @@
 import base64
 import hashlib
 from collections.abc import Mapping
-from typing import Protocol, cast
+from typing import cast
 
 from warifu._errors import ErrorKind, WarifuError
 from warifu._event import Event
@@ -57,33 +57,8 @@ class Message:
             raise malformed(name) from None
 
 
-class Transport(Protocol):
-    def call(self, method: str, body: Body) -> Message:
-        """Sends one request to the ClaimService. Raises WarifuError."""
-
-    def close(self) -> None: ...
-
-
 def malformed(what: str) -> WarifuError:
     return WarifuError("REPLY", f"the response has an unexpected {what}; check the URL and any proxy")
-
-
-def call(transport: Transport, method: str, request: Body) -> Message:
-    """Makes a call about one event, and checks that the answer is about the same event."""
-    if method in ("Extend", "Reconcile"):  # batch calls, whose items fail inside a successful response
-        results = transport.call(method, {"items": [request]}).children("results")
-        if len(results) != 1:
-            raise malformed("number of results")
-        if "error" in results[0].fields:
-            raise server_error(results[0].child("error"))
-        answer = results[0].child(method.lower())
-    else:
-        answer = transport.call(method, request)
-        if answer.get("protocolVersion", 0) != 1:
-            raise malformed("protocol version")
-    if any(answer.fields.get(name) != request.get(name) for name in ("consumer", "eventId")):
-        raise malformed("event")
-    return answer
 
 
 def server_error(body: Message) -> WarifuError:

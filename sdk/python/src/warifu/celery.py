@@ -17,15 +17,15 @@ from celery.backends.base import DisabledBackend
 from celery.canvas import Signature
 from kombu.utils import json
 
-from warifu import _wire
+from warifu import _steps, _wire
 from warifu._client import Client
-from warifu._delivery import Recovery
 from warifu._engine import close_all
 from warifu._errors import Reject, RejectedError, Retryable, WarifuError
 from warifu._event import Digests, Event, EventId, event_reader
-from warifu._http import deadline
 from warifu._lease import running
+from warifu._recovery import Recovery
 from warifu._result import Codec, check_finished, disposition, log
+from warifu._steps import deadline
 
 __all__ = ["WarifuTask"]
 
@@ -100,7 +100,7 @@ class WarifuTask(celery.Task):  # type: ignore[type-arg]  # Celery 5.4 cannot su
         try:
             if wait.get("outage"):  # a claim before another worker's resent completion would repeat the task
                 probe: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": str(uuid.uuid4())}
-                _wire.call(self.client._engine().transport, "Reconcile", probe | {"evidence": "EVIDENCE_NOT_STARTED"})
+                self.client._engine().run(_steps.call("Reconcile", probe | {"evidence": "EVIDENCE_NOT_STARTED"}))
                 raise WarifuError("IN_PROGRESS", "Warifu is back, and completions go first")
             run = partial(self._run, task, ran, now + hard_limit * 0.8)
             value = self.client.do(event, lambda _: run(), lease=self.lease, recovery=self.recovery, codec=_CODEC).value

@@ -1,10 +1,11 @@
 """A test double, and the pytest fixture `warifu_fake`. Neither needs a server."""
 
 import itertools
-import threading
+import json
 from dataclasses import dataclass
 from typing import Self
 
+from warifu import _threads
 from warifu._client import BaseClient
 from warifu._engine import Engine
 from warifu._errors import WarifuError
@@ -30,7 +31,7 @@ class FakeWarifu:
         self.available = True  # if false, every call fails as in an outage
         self._records: dict[tuple[str, str], _Record] = {}
         self._fences = itertools.count(1)
-        self._lock = threading.Lock()
+        self._lock = _threads.new_lock()
 
     def __enter__(self) -> Self:
         self._engine = Engine(self, timeout=1)
@@ -53,19 +54,22 @@ class FakeWarifu:
                 if record.state == "IN_PROGRESS":
                     record.state = "IN_DOUBT" if hold else "RELEASED"
 
-    def call(self, method: str, body: Body) -> Message:
+    def post(self, method: str, body: str) -> Message:
         """The clients' transport. Tests need not call it."""
         if not self.available:
             raise WarifuError("UNAVAILABLE", "FakeWarifu.available is false")
-        if "items" in body:
-            item = self.call(method, dict(Message(body).children("items")[0].fields))
-            return Message({"results": [{method.lower(): item.fields}]})
-        with self._lock:
-            answer = self._answer(method, Message(body))
-        return Message(answer | {"protocolVersion": 1, "consumer": body["consumer"], "eventId": body.get("eventId")})
+        request, method = Message(json.loads(body)), method.removeprefix("Batch")
+        if "items" in request.fields:
+            return Message({"results": [{method.lower(): self._respond(method, item)} for item in request.children("items")]})
+        return Message(self._respond(method, request))
 
     def close(self) -> None:
         """There is no connection to close."""
+
+    def _respond(self, method: str, request: Message) -> Body:
+        with self._lock:
+            answer = self._answer(method, request)
+        return answer | {"protocolVersion": 1, "consumer": request.fields["consumer"], "eventId": request.fields.get("eventId")}
 
     def _answer(self, method: str, request: Message) -> Body:
         if method == "GetPolicy":  # only recovery asks

@@ -1,0 +1,112 @@
+"""The asyncio client."""
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager
+from functools import wraps
+from types import TracebackType
+from typing import Unpack, cast
+
+from warifu._client import BaseClient, unless_rejected
+from warifu._delivery import Delivery, Options
+from warifu._event import Digests, Event, EventId, event_reader
+from warifu._lease import Grant
+from warifu._loop import LoopState
+from warifu._recovery import Doubt, Recovery, looking_up
+from warifu._result import Result
+
+_LOOKUP_TIMEOUT = 60
+
+
+class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
+    """`Client` for asyncio. Requests and renewals run on threads, so a blocked event loop costs no lease."""
+
+    async def do[T](self, event: Event, handler: Callable[[Grant], Awaitable[T]], **options: Unpack[Options]) -> Result[T]:
+        """Like `Client.do`. It cancels a handler whose lease is lost, and then raises LEASE_LOST.
+
+        Cancelling this call releases a grant whose handler has not started, and does not stop a completion.
+        """
+        engine, loop = self._engine(), asyncio.get_running_loop()
+        shared = engine.loops.get(loop) or engine.loops.setdefault(loop, LoopState(loop, engine.timeout))
+        shared.deliveries += 1
+        delivery = None
+        try:
+            await shared.take_turn()
+            try:
+                delivery = Delivery[T](engine, event, options)
+                step = await shared.claimed(delivery.start(delivery.claim()))
+            finally:
+                shared.end_turn()
+            if isinstance(step, Doubt):
+                found = await _look_up(step.recovery, event)
+                step = await shared.result(delivery.start(delivery.recover(step, found)))
+            if isinstance(step, Grant):
+                with delivery.handling(step) as finish:
+                    async with _LeaseWatch(step):
+                        value = handler(step)  # a plain function has already had its effect
+                        finish(await value if inspect.isawaitable(value) else cast(T, value))
+                step = await shared.result(delivery.start(delivery.confirm()))
+            return unless_rejected(step)
+        finally:
+            if delivery:
+                delivery.close()
+            shared.deliveries -= 1
+            if not shared.deliveries:
+                del engine.loops[loop]
+
+    def once[**P, T](
+        self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
+    ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[object, object, T]]]:
+        """Like `Client.once`, for an async function."""
+
+        def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[object, object, T]]:
+            event_of = event_reader(function, consumer, event_id, digests)
+
+            @wraps(function)
+            async def call(*args: P.args, **kwargs: P.kwargs) -> T:
+                result = await self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options)
+                return result.value
+
+            return call
+
+        return decorate
+
+    async def close(self) -> None:
+        """Like `Client.close`."""
+        await asyncio.to_thread(self._close)
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+async def _look_up(recovery: Recovery, event: Event) -> object:
+    with looking_up():
+        found = await asyncio.to_thread(recovery.lookup, event)
+        return await asyncio.wait_for(found, _LOOKUP_TIMEOUT) if isinstance(found, Awaitable) else found
+
+
+class _LeaseWatch:
+    """Cancels the block once the grant's lease is lost, and then raises LEASE_LOST."""
+
+    def __init__(self, grant: Grant) -> None:
+        self._grant, self._limit = grant, asyncio.timeout(None)
+
+    async def __aenter__(self) -> None:
+        await self._limit.__aenter__()
+        self._timer = asyncio.get_running_loop().call_later(min(self._grant.remaining, 1), self._check)
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        self._timer.cancel()
+        try:
+            await self._limit.__aexit__(kind, error, trace)
+        except TimeoutError:
+            self._grant.check()
+            raise
+
+    def _check(self) -> None:
+        loop, remaining = asyncio.get_running_loop(), self._grant.remaining
+        if remaining:  # a renewal can also learn of a loss before the lease's end
+            self._timer = loop.call_later(min(remaining, 1), self._check)
+        else:
+            self._limit.reschedule(loop.time())

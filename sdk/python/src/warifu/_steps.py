@@ -1,0 +1,111 @@
+"""Runs steps: generators that yield each call and pause that they need, and do no I/O themselves.
+
+The same steps thus run on a caller's thread, or in the background, where their calls are merged into batches.
+"""
+
+import math
+import time
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import cast
+
+from warifu import _calls, _threads
+from warifu._calls import Call, Transport
+from warifu._dispatcher import Dispatcher
+from warifu._errors import WarifuError
+from warifu._result import log
+from warifu._scheduler import Scheduler
+from warifu._wire import Body, Message
+
+deadline = ContextVar("warifu_deadline", default=math.inf)  # of a blocking caller's waits, on the monotonic clock
+
+
+@dataclass(frozen=True)
+class Pause:
+    seconds: float
+
+
+type Steps[T] = Generator[Call | Pause, None, T]
+
+
+def call(method: str, request: Body) -> Steps[Message]:
+    yield (one := Call(method, request))
+    return one.answer()
+
+
+def run_here[T](steps: Steps[T], transport: Transport) -> T:
+    while True:
+        try:
+            step = next(steps)
+        except StopIteration as end:
+            return cast(T, end.value)
+        if isinstance(step, Pause):
+            time.sleep(max(min(step.seconds, deadline.get() - time.monotonic()), 0))
+        else:
+            _calls.exchange(transport, [step])
+
+
+class Task[T]:
+    """Steps that run in the background to their end, even if nobody waits for them any more."""
+
+    def __init__(self, steps: Steps[T], dispatcher: Dispatcher, scheduler: Scheduler) -> None:
+        self._steps, self._dispatcher, self._scheduler = steps, dispatcher, scheduler
+        self._callbacks: list[Callable[[], object]] = []
+        self._value: T | None = None
+        self.error: Exception | None = None
+        self.done = False
+        self._advance()
+
+    def result(self) -> T:
+        if self.error:
+            raise self.error
+        return cast(T, self._value)
+
+    def wait(self) -> T:
+        while not self.done:
+            if (left := deadline.get() - time.monotonic()) <= 0:
+                raise WarifuError("UNAVAILABLE", "no time is left to wait for the server")
+            _threads.wait(self.on_done, min(left, 60))
+        return self.result()
+
+    def on_done(self, callback: Callable[[], object]) -> None:
+        """The callback runs once, on any thread, and must not block."""
+        self._callbacks.append(callback)
+        if self.done:
+            self._run_callbacks()
+
+    def _advance(self) -> None:
+        try:
+            step = next(self._steps)
+            if isinstance(step, Pause):
+                return self._scheduler.add(self._advance, step.seconds)
+            return self._dispatcher.submit(step, self._advance)
+        except StopIteration as end:
+            self._value = end.value
+        except Exception as error:
+            self.error = error
+        self.done = True
+        self._run_callbacks()
+
+    def _run_callbacks(self) -> None:
+        """Two threads can be here at once. `pop` gives each callback to only one."""
+        with suppress(IndexError):
+            while self._callbacks:
+                callback = self._callbacks.pop()
+                try:
+                    callback()
+                except Exception:
+                    log.exception("a background job failed")
+
+
+class Background:
+    """The threads of a client. They start when needed, and end when idle."""
+
+    def __init__(self, transport: Transport, timeout: float) -> None:
+        self.scheduler = Scheduler()
+        self.dispatcher = Dispatcher(transport, self.scheduler, timeout)
+
+    def start[T](self, steps: Steps[T]) -> Task[T]:
+        return Task(steps, self.dispatcher, self.scheduler)
