@@ -2,71 +2,179 @@
 
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
+
+from warifu._inbox_watch import Watch, is_idle
 
 if TYPE_CHECKING:
     import psycopg
     from sqlalchemy import Connection
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
     from sqlalchemy.orm import Session
 
-Query = Callable[[str, Mapping[str, str | bytes | None]], Sequence[Sequence[object]]]
-"""Runs a statement that has `%(name)s` parameters, and returns its rows."""
+type _Values = Mapping[str, str | bytes | None]
+type _Rows = Sequence[Sequence[object]]
+type _BlockingQuery = Callable[[str, _Values], _Rows]
+
+type Query = Callable[[str, _Values], Awaitable[_Rows]]
+"""Runs a statement that has `%(name)s` parameters, and returns its rows. A statement without parameters has no rows."""
+
+type Savepoint = Callable[[], AbstractAsyncContextManager[Query]]
+"""Opens a block whose writes an exception undoes. In autocommit mode, the block is a transaction."""
 
 
-def savepoint(database: object) -> AbstractContextManager[Query]:
-    """Returns a block whose writes an exception undoes. In autocommit mode, the block is a transaction."""
+def blocking_savepoint(database: object) -> Savepoint:
+    if savepoint := _find_blocking(database):
+        return partial(_without_suspending, savepoint)
+    if _find_async(database):
+        raise TypeError(f"{type(database).__name__} is async; use AsyncInbox")
+    raise TypeError(f"Inbox needs a psycopg, SQLAlchemy or Django connection to PostgreSQL: {database!r}")
+
+
+def async_savepoint(database: object) -> Savepoint:
+    if savepoint := _find_async(database):
+        return savepoint
+    if _find_blocking(database):
+        raise TypeError(f"{type(database).__name__} is blocking; use Inbox")
+    raise TypeError(f"AsyncInbox needs an async psycopg or SQLAlchemy connection to PostgreSQL: {database!r}")
+
+
+def _find_blocking(database: object) -> Callable[[], AbstractContextManager[_BlockingQuery]] | None:
     if "psycopg" in sys.modules:
         import psycopg
 
         if isinstance(database, psycopg.Connection):
-            return _psycopg(database)
+            return partial(_psycopg, database)
     if "sqlalchemy" in sys.modules:
         from sqlalchemy import Connection, orm
 
         database = database() if isinstance(database, orm.scoped_session) else database
         if isinstance(database, Connection | orm.Session):
-            return _sqlalchemy(database)
+            return partial(_sqlalchemy, database)
     if "django.db" in sys.modules and getattr(database, "vendor", None) == "postgresql":
-        return _django(getattr(database, "alias", "default"))
-    raise TypeError(f"the inbox needs a blocking psycopg, SQLAlchemy or Django connection to PostgreSQL: {database!r}")
+        return partial(_django, getattr(database, "alias", "default"))
+    return None
 
 
-@contextmanager
-def _psycopg(connection: psycopg.Connection[object]) -> Iterator[Query]:
-    from psycopg import pq, rows
+def _find_async(database: object) -> Savepoint | None:
+    if "psycopg" in sys.modules:
+        import psycopg
 
-    if not connection.autocommit and connection.info.transaction_status == pq.TransactionStatus.IDLE:
-        connection.execute("SELECT 1")  # begins the application's transaction, or the block would commit by itself
-    with connection.transaction(), connection.cursor(row_factory=rows.tuple_row) as cursor:
-        yield lambda sql, values: cursor.execute(sql.encode(), values).fetchall()
+        if isinstance(database, psycopg.AsyncConnection):
+            return partial(_async_psycopg, database)
+    if "sqlalchemy.ext.asyncio" in sys.modules:
+        from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
 
-
-@contextmanager
-def _sqlalchemy(database: Connection | Session) -> Iterator[Query]:
-    from sqlalchemy import Connection, event, text
-
-    def refuse_commit(_: object) -> None:
-        raise RuntimeError("an inbox handler must not commit; use flush, and commit after the inbox has returned")
-
-    with database.begin_nested():
-        connection = database if isinstance(database, Connection) else database.connection()
-        event.listen(connection, "commit", refuse_commit)
-        try:
-            yield lambda sql, values: connection.execute(text(re.sub(r"%\((\w+)\)s", r":\1", sql)), values).all()
-        finally:
-            event.remove(connection, "commit", refuse_commit)
+        database = database() if isinstance(database, async_scoped_session) else database
+        if isinstance(database, AsyncConnection | AsyncSession):
+            return partial(_async_sqlalchemy, database)
+    return None
 
 
-@contextmanager
-def _django(alias: str) -> Iterator[Query]:
-    from django.db import connections, transaction
+@asynccontextmanager
+async def _without_suspending(savepoint: Callable[[], AbstractContextManager[_BlockingQuery]]) -> AsyncIterator[Query]:
+    with savepoint() as run:
 
-    with transaction.atomic(alias), connections[alias].cursor() as cursor:
-
-        def query(sql: str, values: Mapping[str, str | bytes | None]) -> Sequence[Sequence[object]]:
-            cursor.execute(sql, values)
-            return list(cursor.fetchall())
+        async def query(sql: str, values: _Values) -> _Rows:
+            return run(sql, values)
 
         yield query
+
+
+@contextmanager
+def _psycopg(connection: psycopg.Connection[object]) -> Iterator[_BlockingQuery]:
+    from psycopg.rows import tuple_row
+
+    if not connection.autocommit and is_idle(connection):
+        connection.execute("SELECT 1")  # begins the application's transaction, or the block would commit by itself
+    with connection.transaction(), connection.cursor(row_factory=tuple_row) as cursor:
+
+        def query(sql: str, values: _Values) -> _Rows:
+            cursor.execute(sql.encode(), values)
+            return cursor.fetchall() if values else []
+
+        with Watch(connection) as watch:
+            watch.forbid(connection, "commit", "rollback")
+            yield query
+
+
+@asynccontextmanager
+async def _async_psycopg(connection: psycopg.AsyncConnection[object]) -> AsyncIterator[Query]:
+    from psycopg.rows import tuple_row
+
+    if not connection.autocommit and is_idle(connection):
+        await connection.execute("SELECT 1")  # as above
+    async with connection.transaction(), connection.cursor(row_factory=tuple_row) as cursor:
+
+        async def query(sql: str, values: _Values) -> _Rows:
+            await cursor.execute(sql.encode(), values)
+            return await cursor.fetchall() if values else []
+
+        with Watch(connection) as watch:
+            watch.forbid(connection, "commit", "rollback")
+            yield query
+
+
+@contextmanager
+def _sqlalchemy(database: Connection | Session) -> Iterator[_BlockingQuery]:
+    from sqlalchemy import Connection, event, text
+
+    def connect() -> Connection:
+        return database if isinstance(database, Connection) else database.connection()
+
+    def query(sql: str, values: _Values) -> _Rows:
+        result = connection.execute(text(re.sub(r"%\((\w+)\)s", r":\1", sql)), values)
+        return result.all() if values else []
+
+    connection = connect()
+    driver = connection.connection.driver_connection
+    if getattr(connection.connection.dbapi_connection, "autocommit", False) and is_idle(driver):
+        raise ValueError("the inbox needs a transaction; give it a connection whose isolation_level is not AUTOCOMMIT")
+    with database.begin_nested():
+        connect()  # a session sets its savepoint only now
+        with Watch(driver, closed=lambda: connection.closed, discard=connection.invalidate) as watch:
+            watch.forbid(connection, "commit", "rollback")
+            if database is not connection:
+                watch.forbid(database, "commit", "rollback", "close", "reset")
+            event.listen(connection, "before_cursor_execute", watch.before_statement)
+            watch.callback(event.remove, connection, "before_cursor_execute", watch.before_statement)
+            yield query
+
+
+@asynccontextmanager
+async def _async_sqlalchemy(database: AsyncConnection | AsyncSession) -> AsyncIterator[Query]:
+    """Runs each step of the blocking savepoint through `run_sync`, as SQLAlchemy runs its own async methods."""
+
+    def step[T](function: Callable[..., T], *args: object) -> Awaitable[T]:
+        return database.run_sync(lambda _: function(*args))
+
+    savepoint = await database.run_sync(_sqlalchemy)
+    async with AsyncExitStack() as stack:
+        run = await step(savepoint.__enter__)
+        stack.push_async_exit(partial(step, savepoint.__exit__))
+        yield partial(step, run)
+
+
+@contextmanager
+def _django(alias: str) -> Iterator[_BlockingQuery]:
+    from django.db import connections, transaction
+
+    def execute(proceed: Callable[..., object], *args: object) -> object:
+        watch.before_statement()
+        return proceed(*args)
+
+    def query(sql: str, values: _Values) -> _Rows:
+        cursor.execute(sql, values)
+        return list(cursor.fetchall()) if values else []
+
+    connection = connections[alias]
+    with transaction.atomic(alias), connection.cursor() as cursor:
+        if is_idle(connection.connection):
+            cursor.execute("SELECT 1")  # the driver begins only at a statement, and the watch would take that for an ending
+        with Watch(connection.connection, closed=lambda: connection.closed_in_transaction, discard=connection.close) as watch:
+            watch.forbid(connection, "commit", "rollback")
+            watch.enter_context(connection.execute_wrapper(execute))
+            yield query

@@ -1,136 +1,63 @@
 """Deduplicates events in the application's own PostgreSQL transaction, on the table of `warifu inbox ddl`."""
 
-import hashlib
-import json
-import re
-import time
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import cast
 
-from warifu import _result
-from warifu._databases import Query, savepoint
-from warifu._errors import Reject, Retryable, WarifuError, handler_failure
-from warifu._event import NAME, Event, same_content
-from warifu._result import JSON, Codec, Result, Stored
+from warifu._databases import async_savepoint, blocking_savepoint
+from warifu._event import Event
+from warifu._inbox_rules import BaseInbox
+from warifu._result import JSON, Codec, Result
 
-__all__ = ["Inbox"]
-
-_SWEEP_GRACE = 3600  # covers clock skew, and transactions that read the clock at their start
-_CLOCK_TOLERANCE = 60
-_EVENT_TIME_SKEW = 300
-_OMISSIONS = ("", "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED")
-
-# Every parameter but the bytes is text, and so is every column, because drivers convert other types differently.
-_INSERT = """INSERT INTO {table}
-  (key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, recorded_at, expires_at)
-VALUES (%(key)s, %(tenant)s, %(consumer)s, %(id)s, %(digests)s, 0, 0, '', '', now(),
-  greatest(now(), to_timestamp(CAST(%(earliest)s AS TEXT)::FLOAT8)) + CAST(%(retention)s AS TEXT)::INTERVAL)
-ON CONFLICT (key_hash) DO NOTHING RETURNING extract(epoch FROM recorded_at)::TEXT"""
-_COMPLETE = """UPDATE {table} SET outcome = CAST(%(outcome)s AS TEXT)::INT2, omitted = CAST(%(omitted)s AS TEXT)::INT2,
-  content_type = %(type)s, metadata = %(metadata)s, body = %(body)s
-WHERE key_hash = %(key)s AND outcome = 0 RETURNING 1"""
-# The lock makes a duplicate's commit wait until a synchronous standby has the record.
-_GET = """SELECT digests, outcome::TEXT, omitted::TEXT, content_type, metadata, coalesce(encode(body, 'hex'), '')
-FROM {table} WHERE key_hash = %(key)s FOR KEY SHARE"""
-_SWEEP = f"""DELETE FROM {{table}} WHERE key_hash IN (SELECT key_hash FROM {{table}} WHERE outcome > 0
-  AND expires_at <= least(now(), to_timestamp(CAST(%(now)s AS TEXT)::FLOAT8)) - INTERVAL '{_SWEEP_GRACE} seconds'
-  ORDER BY expires_at LIMIT CAST(%(limit)s AS TEXT)::INT8 FOR UPDATE SKIP LOCKED) RETURNING 1"""
+__all__ = ["AsyncInbox", "Inbox"]
 
 
-@dataclass(frozen=True, kw_only=True)
-class Inbox:
+class Inbox(BaseInbox):
     """Each `database` is a psycopg connection, a SQLAlchemy session or connection, or `django.db.connection`."""
-
-    redelivery_window: float  # for how many seconds an event can be redelivered, including redrives of dead letters
-    retention: float | None = None  # the default is twice the window
-    table: str = "warifu_inbox"
-    tenant: str = ""
-    body_max: int = 256 << 10  # duplicates of a larger result get NO_RESULT
-
-    def __post_init__(self) -> None:
-        if not 1 <= self.redelivery_window <= self._retention <= 800 * 86400:
-            raise ValueError("redelivery_window must be at least 1 s, and retention between that and 800 days")
-        if not re.fullmatch(r"([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*", self.table):
-            raise ValueError("table must consist of [a-z0-9_], with an optional schema")
-        if self.tenant and not NAME.fullmatch(self.tenant):
-            raise ValueError("tenant must be 1-128 characters of [A-Za-z0-9._/-]")
 
     def apply[T](self, database: object, event: Event, handler: Callable[[], T], *, codec: Codec = JSON) -> Result[T]:
         """Runs the handler if the event is new, and records it. Commit, and only then acknowledge the message.
 
         An exception undoes the handler's writes. So does `Reject`, whose result is returned so that you commit it.
         """
-        parts = [part.encode() for part in (self.tenant, event.consumer, event.id)]
-        key = hashlib.sha256(b"".join(len(part).to_bytes(4) + part for part in parts)).digest()
-        rejection: Reject | None = None
-        for _ in range(4):  # a rejection needs a second round, and a sweep can delete the conflicting record
-            try:
-                with savepoint(database) as query:
-                    if self._insert(query, key, event):
-                        return self._complete(query, key, _end(handler, rejection, codec))
-                    for row in query(_GET.format(table=self.table), {"key": key}):
-                        return _result.replayed(_read(row, event), codec)
-                    continue
-            except Reject as raised:
-                rejection = raised
-            else:  # psycopg.Rollback ends a block silently
-                raise WarifuError("RELEASED", "the handler rolled its transaction back")
-        raise WarifuError("UNAVAILABLE", "the inbox record was deleted concurrently")
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError("the handler is async; use AsyncInbox with an async database")
+
+        async def call() -> T:
+            return handler()
+
+        return _finish(self._apply(blocking_savepoint(database), event, call, codec))
 
     def sweep(self, database: object, limit: int = 1000) -> int:
         """Deletes up to `limit` records that expired an hour ago by both clocks, and returns their number."""
-        with savepoint(database) as query:
-            return len(query(_SWEEP.format(table=self.table), {"now": str(time.time()), "limit": str(limit)}))
-
-    @property
-    def _retention(self) -> float:
-        return 2 * self.redelivery_window if self.retention is None else self.retention
-
-    def _insert(self, query: Query, key: bytes, event: Event) -> bool:
-        """Waits for a concurrent transaction with the same event, and returns False if that one commits."""
-        digests = {digest.scheme: digest.value.hex() for digest in event.digests}
-        values = {"tenant": self.tenant, "consumer": event.consumer, "id": event.id, "digests": json.dumps(digests)}
-        values |= {"earliest": str(time.time() - _CLOCK_TOLERANCE), "retention": f"{self._retention:f} seconds"}
-        rows = query(_INSERT.format(table=self.table), {"key": key, **values})
-        if rows and event.time:
-            _check_age(event.time.timestamp(), float(str(rows[0][0])), time.time(), self._retention + _SWEEP_GRACE)
-        return bool(rows)
-
-    def _complete[T](self, query: Query, key: bytes, result: Result[T]) -> Result[T]:
-        stored, omit = result.stored, len(result.stored.body) > self.body_max
-        values = {"outcome": "1" if stored.outcome == "SUCCEEDED" else "2", "omitted": "1" if omit else "0"}
-        values |= {"type": stored.content_type, "metadata": json.dumps(stored.metadata) if stored.metadata else ""}
-        if not query(_COMPLETE.format(table=self.table), {"key": key, "body": None if omit else stored.body, **values}):
-            raise WarifuError("IN_DOUBT", "the handler ended the transaction, so a part of its effect may be committed")
-        return result
+        return _finish(self._sweep(blocking_savepoint(database), limit))
 
 
-def _end[T](handler: Callable[[], T], rejection: Reject | None, codec: Codec) -> Result[T]:
-    if rejection:
-        return _result.fresh("REJECTED", rejection.value, codec)
+class AsyncInbox(BaseInbox):
+    """`Inbox` for asyncio. Each `database` is psycopg's AsyncConnection, or SQLAlchemy's AsyncSession or AsyncConnection."""
+
+    async def apply[T](
+        self, database: object, event: Event, handler: Callable[[], Awaitable[T]], *, codec: Codec = JSON
+    ) -> Result[T]:
+        """Like `Inbox.apply`. A cancelled call leaves either the record with all of the handler's writes, or neither."""
+
+        def call() -> Awaitable[T]:
+            pending = handler()  # only the call tells a plain function from a lambda that returns a coroutine
+            if not inspect.isawaitable(pending):
+                raise TypeError("AsyncInbox needs an async handler; define it with async def")
+            return pending
+
+        return await self._apply(async_savepoint(database), event, call, codec)
+
+    async def sweep(self, database: object, limit: int = 1000) -> int:
+        """Like `Inbox.sweep`."""
+        return await self._sweep(async_savepoint(database), limit)
+
+
+def _finish[T](rules: Coroutine[object, None, T]) -> T:
+    """Runs the rules without an event loop. They never suspend, because a blocking database and handler do not."""
     try:
-        return _result.fresh("SUCCEEDED", handler(), codec)
-    except (WarifuError, Retryable) as cause:
-        raise handler_failure(cause) from cause
-
-
-def _check_age(created: float, database_now: float, local_now: float, kept: float) -> None:
-    """One wrong clock must neither dead-letter a valid event, nor rerun one whose record is deleted."""
-    old = [created <= now - kept + _EVENT_TIME_SKEW for now in (database_now, local_now)]
-    future = [created > now + _EVENT_TIME_SKEW for now in (database_now, local_now)]
-    if abs(database_now - local_now) > _CLOCK_TOLERANCE and (old[0] != old[1] or future[0] > future[1]):
-        raise WarifuError("UNAVAILABLE", "the clocks of the database and this process disagree about the event's time")
-    if old[0]:
-        raise WarifuError("TOO_OLD", "the event is too old to deduplicate")
-    if future[0]:
-        raise WarifuError("INVALID", "the event's time must be at most 5 minutes in the future")
-
-
-def _read(row: Sequence[object], event: Event) -> Stored:
-    digests, outcome, omitted, content_type, metadata, body = map(str, row)
-    if not same_content(json.loads(digests), {digest.scheme: digest.value.hex() for digest in event.digests}):
-        raise WarifuError("MISMATCH", "the event ID was already used with different content")
-    if outcome == "0":
-        raise WarifuError("IN_DOUBT", "the record has no outcome; check the effect, and delete the row or set it to 1")
-    ending: _result.Outcome = "SUCCEEDED" if outcome == "1" else "REJECTED"
-    return Stored(ending, bytes.fromhex(body), content_type, json.loads(metadata or "{}"), _OMISSIONS[int(omitted)])
+        rules.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    raise AssertionError("the blocking inbox was suspended")
