@@ -13,6 +13,7 @@ import pytest
 from harness import ENV, ROOT, TIMEOUT, Process
 
 GUIDE, CELERY, REFERENCE = "docs/build/python.md", "docs/build/celery.md", "docs/reference/python.md"
+FASTAPI = "docs/build/fastapi.md"  # test_fastapi.py runs it
 
 
 def blocks(page):
@@ -29,7 +30,7 @@ def settings(server, monkeypatch):
 
 def test_every_page_with_python_is_run_here():
     pages = [ROOT / "README.md", *ROOT.glob("sdk/*/README.md"), *ROOT.glob("docs/**/*.md")]
-    assert {str(page.relative_to(ROOT)) for page in pages if blocks(page)} == {GUIDE, CELERY, REFERENCE}
+    assert {str(page.relative_to(ROOT)) for page in pages if blocks(page)} == {GUIDE, CELERY, REFERENCE, FASTAPI}
 
 
 def test_guide_examples_run_each_effect_once(settings, database_url, capsys):
