@@ -141,8 +141,8 @@ def test_outcome_of_a_nested_call_does_not_end_the_outer_event(do, backend, even
     assert backend.state(event) == "IN_PROGRESS"
 
 
-def test_value_that_is_not_json_still_completes_the_event(do, event):
-    assert do(event, lambda _: Decimal(1)).value == Decimal(1)
+def test_value_that_cannot_be_stored_still_completes_the_event(do, event):
+    assert do(event, lambda _: range(1)).value == range(1)
     duplicate = do(event, never)
     with fails_with("NO_RESULT") as caught:
         _ = duplicate.value

@@ -1,34 +1,21 @@
-"""How a delivery ends: its value, the value's stored form, and the action on its message."""
+"""A completed event: its outcome, its value and their stored form."""
 
 import inspect
-import json
 import logging
-import random
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
 from contextlib import AsyncContextDecorator, ContextDecorator
 from dataclasses import dataclass, field
 from typing import Literal, cast
 
+from warifu._codec import JSON, Codec, TypedCodec, decode, encode
 from warifu._errors import RejectedError, WarifuError
 
 Outcome = Literal["SUCCEEDED", "REJECTED"]
 
 JSON_TYPE = "application/json"
 _UNENCODABLE = "warifu-unencodable"  # the same metadata key as in the other SDKs
-_NEEDS_OPERATOR = ("UNAUTHENTICATED", "PERMISSION_DENIED", "UNKNOWN_CONSUMER", "REPLY", "INTERNAL")
 
 log = logging.getLogger("warifu")
-
-
-@dataclass(frozen=True)
-class Codec:
-    """Converts a handler's value to JSON and back, for types that the `json` module lacks."""
-
-    encode: Callable[..., bytes | str]
-    decode: Callable[[bytes], object]
-
-
-JSON = Codec(json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode, json.loads)
 
 
 @dataclass(frozen=True)
@@ -81,47 +68,22 @@ def check_finished(value: object) -> None:
 
 
 def _encode(outcome: Outcome, value: object, codec: Codec) -> Stored:
-    if isinstance(value, bytes) and codec is JSON:
+    if isinstance(value, bytes) and isinstance(codec, TypedCodec):
         return Stored(outcome, value, "application/octet-stream")
     try:
-        body = codec.encode(value)
-        return Stored(outcome, body.encode() if isinstance(body, str) else body, JSON_TYPE)
+        body, metadata = encode(value, codec)
+        return Stored(outcome, body, JSON_TYPE, metadata)
     except Exception:  # the effect has happened, so the event must still be completed
-        log.exception("a handler's value is not JSON, so duplicates get NO_RESULT; return JSON or pass a codec")
+        log.exception("a handler's value cannot be stored, so duplicates get NO_RESULT; annotate its return type or pass a codec")
         return Stored(outcome, b"", JSON_TYPE, {_UNENCODABLE: "true"})
 
 
 def _decode(stored: Stored, codec: Codec) -> object:
-    if cause := stored.omitted or ("not JSON" if _UNENCODABLE in stored.metadata else ""):
+    if cause := stored.omitted or ("it could not be encoded" if _UNENCODABLE in stored.metadata else ""):
         raise WarifuError("NO_RESULT", f"the event is completed, but its result was not stored: {cause}")
     if stored.content_type.partition(";")[0].strip().lower() != JSON_TYPE:
         return stored.body if stored.body or stored.content_type else None
     try:
-        return codec.decode(stored.body)
+        return decode(stored.body, stored.metadata, codec)
     except Exception as error:
         raise WarifuError("NO_RESULT", "the event is completed, but its result cannot be decoded") from error
-
-
-@dataclass(frozen=True)
-class Disposition:
-    """PARK sets a message aside until an operator resolves its event. If your broker cannot, treat it as NACK."""
-
-    action: Literal["ACK", "NACK", "PARK", "DEAD_LETTER"]
-    delay: float = 0  # for NACK and PARK, the seconds until the redelivery
-
-
-def disposition[T](end: Result[T] | BaseException) -> Disposition:
-    """Returns what to do with a message, given what `do` returned or raised. The rules are those of the other SDKs."""
-    if isinstance(end, Result) or (isinstance(end, WarifuError) and end.accepted):
-        return Disposition("ACK")
-    if not isinstance(end, WarifuError):
-        return Disposition("NACK", _delay(0, 1))
-    if end.kind in ("MISMATCH", "TOO_OLD", "INVALID"):
-        return Disposition("DEAD_LETTER")
-    if end.kind == "IN_DOUBT":
-        return Disposition("PARK", _delay(end.retry_after, 300))
-    return Disposition("NACK", _delay(end.retry_after, 60 if end.kind in _NEEDS_OPERATOR else 1))
-
-
-def _delay(retry_after: float, floor: float) -> float:
-    return min(max(retry_after, floor), 600) * (1 + random.random() / 2)
