@@ -6,10 +6,12 @@ dist: bin/release
 
 before:
   hooks:
-    - rm -rf bin/manual bin/npm
+    - rm -rf bin/manual bin/sdks
     - go run -buildvcs=false -ldflags "-s -w -X main.buildVersion={{ .Env.BINARY_VERSION }}" ./cmd/warifu manual bin/manual --date {{ slice .CommitDate 0 10 }}
-    - mkdir bin/npm
-    - npm pack ./sdk/typescript --ignore-scripts --pack-destination bin/npm --loglevel error
+    - mkdir bin/sdks
+    - npm pack ./sdk/typescript --ignore-scripts --pack-destination bin/sdks --loglevel error
+    # The wheel is pure Python, so an older interpreter can build it.
+    - python3 -m pip wheel ./sdk/python --no-deps --ignore-requires-python --wheel-dir bin/sdks --quiet
 
 # Each platform has its own builds, so that PLATFORMS can select them.
 builds:
@@ -61,7 +63,7 @@ archives:
 checksum:
   name_template: "warifu_{{ .Version }}_SHA256SUMS"
   algorithm: sha256
-  extra_files: &npm [{ glob: bin/npm/*.tgz }]
+  extra_files: &sdks [{ glob: bin/sdks/* }]
 
 sboms:
   - artifacts: binary
@@ -115,5 +117,5 @@ snapshot:
 release:
   draft: true # a maintainer reviews and publishes it
   prerelease: auto
-  extra_files: *npm
+  extra_files: *sdks
   github: { owner: warifu, name: warifu }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the files of a release into bin/release. It needs goreleaser and cyclonedx-gomod in PATH,
-# and a built TypeScript SDK.
+# python3 with pip, and a built TypeScript SDK.
 #
 #   deploy/release/build.sh              for this machine's platform; publishes nothing
 #   deploy/release/build.sh --publish    for all platforms; uploads HEAD's tag as a draft release
@@ -32,12 +32,14 @@ for platform in $PLATFORMS; do
   [[ " $supported " == *" $platform "* ]] || fail "$platform is not supported: set PLATFORMS to any of $supported"
 done
 
+python3 -m pip --version >/dev/null || fail "the Python SDK's wheel needs python3 with pip: install python3-pip"
+
 [[ $PLATFORMS == *linux* ]] || flags+=(--skip=nfpm) # it fails without a Linux binary
 
 BINARY_VERSION=$(deploy/release/version.sh)
 PACKAGE_VERSION=$(<VERSION)
 export PLATFORMS BINARY_VERSION PACKAGE_VERSION
 goreleaser release "${flags[@]}"
-# goreleaser needs an empty directory at its start, so the npm tarball waits in another one.
-mv bin/npm/*.tgz bin/release/
-rmdir bin/npm
+# goreleaser needs an empty directory at its start, so the npm tarball and the wheel wait in another one.
+mv bin/sdks/* bin/release/
+rmdir bin/sdks

@@ -37,7 +37,8 @@ git -C "$clone" commit --quiet --message "working tree"
 goreleaser check --quiet || fail "the goreleaser configuration is invalid"
 PLATFORMS=${platforms[*]} "$clone/deploy/release/build.sh" >"$work/log" 2>&1 || { tail -n 30 "$work/log" >&2; fail "the build failed"; }
 
-files=("warifu_${version}_amd64".{deb,rpm} "warifu-$version.tgz" "warifu-client-$version.tgz")
+wheel=warifu-${version/-rc./rc}-py3-none-any.whl # Python writes 1.2.3-rc.1 as 1.2.3rc1
+files=("warifu_${version}_amd64".{deb,rpm} "warifu-$version.tgz" "warifu-client-$version.tgz" "$wheel")
 for platform in "${platforms[@]}"; do
   files+=("warifu_${version}_$platform.tar.gz" {warifu,warifu-relay}"_${version}_$platform.cdx.json")
 done
@@ -73,6 +74,9 @@ for platform in "${platforms[@]}"; do
   check_sbom "warifu-relay_$name.cdx.json" github.com/warifu/warifu/cmd/warifu-relay \
     std github.com/warifu/warifu github.com/warifu/warifu/sdk/go/brokers/kafka github.com/jackc/pgx/v5
 done
+
+python3 -m zipfile --extract "$out/$wheel" "$work/wheel"
+diff -r --exclude __pycache__ "$clone/sdk/python/src/warifu" "$work/wheel/warifu" >&2 || fail "the wheel differs from the Python SDK's source"
 
 deb=$out/warifu_${version}_amd64.deb
 dpkg-deb -x "$deb" "$work/deb" && dpkg-deb -e "$deb" "$work/control"
