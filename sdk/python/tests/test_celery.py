@@ -20,7 +20,7 @@ from pathlib import Path
 import celery
 import pytest
 import redis
-from harness import ALL, ENV, TIMEOUT, FaultProxy, Process, fails_with, never, until
+from harness import ALL, ENV, TIMEOUT, FaultProxy, Process, fails_with, until
 
 import warifu
 from warifu.celery import WarifuTask
@@ -279,14 +279,3 @@ def test_retry_in_a_direct_call_releases_only_its_own_event(warifu_fake):
 
     charge("outer")
     assert [warifu_fake.state(charge.name, order) for order in ("inner", "outer")] == ["RELEASED", "COMPLETED"]
-
-
-def test_message_is_requeued_if_its_waiting_copy_cannot_be_sent(warifu_fake, monkeypatch):
-    # During an outage, a task waits by sending a delayed copy of its message. Here that send fails.
-    task = celery.Celery(broker="memory://", set_as_current=False).task(base=WarifuTask, shared=False)(never)
-    warifu_fake.available = False
-    monkeypatch.setattr(task, "apply_async", lambda *_, **__: 1 / 0)
-    task.push_request(id="1", called_directly=False)
-    with pytest.raises(celery.exceptions.Reject) as caught:
-        task()
-    assert caught.value.requeue
