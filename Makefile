@@ -338,15 +338,16 @@ python-lint: $(PY_READY)
 	@for project in $(PY) examples/python; do (cd $$project && $(PY_BIN)/mypy --cache-dir $(CURDIR)/.tools/mypy-cache); done
 
 PYTEST := WARIFU_BINARY=$(TEST_BINARY) $(WITH_POSTGRES) $(PY_BIN)/pytest --quiet $(PY)
-python-test: $(PY_READY) test-binary ts-build ## test the Python SDK with PostgreSQL, Celery on Redis and the other SDKs (PY_ARGS='-k lease')
+python-test: $(PY_READY) test-binary ts-build ## test the Python SDK with PostgreSQL, Celery on Redis and SQS, and the other SDKs (PY_ARGS='-k lease')
 	@.ci/install postgres redis-server git
+	@.ci/brokers moto
 	@$(PYTEST) $(PY_ARGS)
 
 python-subset: $(PY_READY) test-binary
 	@.ci/install postgres redis-server
 	@$(PYTEST) -m 'not slow'
 
-python-bench: $(PY_READY) test-binary ## compare the Python SDK with bare requests (needs an idle machine)
+python-bench: $(PY_READY) test-binary ## compare the Python SDK with its last release (needs an idle machine)
 	@WARIFU_BINARY=$(TEST_BINARY) $(PY_BIN)/python $(PY)/tests/benchmark.py
 
 $(CONSOLE_READY): $(CONSOLE)/package.json $(CONSOLE)/package-lock.json
@@ -472,7 +473,7 @@ set-version: ## write the version to VERSION and all its copies (TO=0.2.0-rc.1)
 	@$(GO) run ./deploy/release/setversion $(TO)
 
 .PHONY: packages
-packages: $(GORELEASER) $(CYCLONEDX) ts-build ## build the archive, deb, rpm, npm tarball and chart into bin/release (PLATFORMS=linux_arm64)
+packages: $(GORELEASER) $(CYCLONEDX) ts-build ## build the archive, deb, rpm, npm tarball, wheel and chart into bin/release (PLATFORMS=linux_arm64)
 	@$(RELEASE_PATH) deploy/release/build.sh
 
 .PHONY: release-check

@@ -28,6 +28,7 @@ var testedElsewhere = map[string]string{
 	"ts":                               "sdk/typescript/test/package/readme.test.ts",
 	"python":                           "sdk/python/tests/test_docs.py",
 	"docs/build/proxy.md yaml":         "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",
+	"docs/build/fastapi.md yaml":       "sdk/python/tests/test_fastapi.py",
 	"docs/operate/team-alerts.md yaml": "followTeamGuide in cmd/warifu/monitoring",
 	"README.md sh":                     "TestREADMECommands",
 	"docs/reference/proxy.md yaml":     "TestDocumentedRoutesLoad in cmd/warifu/internal/proxy",

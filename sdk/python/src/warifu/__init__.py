@@ -3,11 +3,13 @@
 from warifu import digest
 from warifu._async_client import AsyncClient
 from warifu._client import Client
+from warifu._codec import Codec
+from warifu._disposition import Disposition, disposition
 from warifu._errors import ErrorKind, Reject, RejectedError, Retryable, WarifuError
 from warifu._event import Digest, Event, composite_key
 from warifu._lease import Grant, current_grant
 from warifu._recovery import Found, Recovery
-from warifu._result import Codec, Disposition, Result, Stored, disposition
+from warifu._result import Result, Stored
 
 __all__ = [
     "AsyncClient", "Client", "Codec", "Digest", "Disposition", "ErrorKind", "Event", "Found", "Grant", "Recovery",

@@ -9,12 +9,14 @@ from types import TracebackType
 from typing import Unpack, cast
 
 from warifu._client import BaseClient, unless_rejected
+from warifu._codec import function_codec
 from warifu._delivery import Delivery, Options
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._lease import Grant
 from warifu._loop import LoopState
 from warifu._recovery import Doubt, Recovery, looking_up
 from warifu._result import Result
+from warifu._transactions import refuse_transaction_async
 
 _LOOKUP_TIMEOUT = 60
 
@@ -34,7 +36,9 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
         try:
             await shared.take_turn()
             try:
-                delivery = Delivery[T](engine, event, options)
+                if not options.get("outside_transaction"):
+                    await refuse_transaction_async()
+                delivery = Delivery[T](engine, event, handler, options)
                 step = await shared.claimed(delivery.start(delivery.claim()))
             finally:
                 shared.end_turn()
@@ -62,10 +66,11 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
 
         def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[object, object, T]]:
             event_of = event_reader(function, consumer, event_id, digests)
+            typed: Options = {**options, "codec": options.get("codec") or function_codec(function)}
 
             @wraps(function)
             async def call(*args: P.args, **kwargs: P.kwargs) -> T:
-                result = await self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options)
+                result = await self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **typed)
                 return result.value
 
             return call

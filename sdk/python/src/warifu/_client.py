@@ -9,6 +9,7 @@ from functools import wraps
 from pathlib import Path
 from typing import ClassVar, Unpack
 
+from warifu._codec import function_codec
 from warifu._delivery import Delivery, Options
 from warifu._engine import Engine
 from warifu._event import Digests, Event, EventId, event_reader
@@ -16,6 +17,7 @@ from warifu._http import HttpTransport
 from warifu._lease import Grant
 from warifu._recovery import Doubt, looking_up
 from warifu._result import Result
+from warifu._transactions import refuse_transaction
 
 
 class BaseClient:
@@ -52,7 +54,9 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         exception the outcome is unknown, so the lease is left to expire, and the consumer's policy decides.
         Pass the result or the exception to `disposition`.
         """
-        with closing(Delivery[T](self._engine(), event, options)) as delivery:
+        if not options.get("outside_transaction"):
+            refuse_transaction()
+        with closing(Delivery[T](self._engine(), event, handler, options)) as delivery:
             step = delivery.run(delivery.claim())
             if isinstance(step, Doubt):
                 with looking_up():
@@ -76,10 +80,11 @@ class Client(BaseClient, AbstractContextManager["Client"]):
             if inspect.iscoroutinefunction(function):
                 raise TypeError("decorate an async function with AsyncClient.once")
             event_of = event_reader(function, consumer, event_id, digests)
+            typed: Options = {**options, "codec": options.get("codec") or function_codec(function)}
 
             @wraps(function)
             def call(*args: P.args, **kwargs: P.kwargs) -> T:
-                return self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **options).value
+                return self.do(event_of(*args, **kwargs), lambda _: function(*args, **kwargs), **typed).value
 
             return call
 

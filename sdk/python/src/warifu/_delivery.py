@@ -11,12 +11,13 @@ from typing import Literal, TypedDict
 from warifu import _result, _wire
 from warifu._backlog import Report, ReportKind
 from warifu._calls import Call
+from warifu._codec import Codec, handler_codec
 from warifu._engine import Engine
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import Event
 from warifu._lease import Grant, Lease, running
 from warifu._recovery import Doubt, Found, Recovery
-from warifu._result import JSON, Codec, Result, Stored
+from warifu._result import Result, Stored
 from warifu._steps import Pause, Steps, Task, deadline
 
 _CLAIM_TRIES = 3
@@ -30,20 +31,21 @@ _DECISIONS = {
 
 class Options(TypedDict, total=False):
     lease: float | None  # in seconds; the default is the consumer's
-    codec: Codec
+    codec: Codec  # the default follows the handler's return annotation
     recovery: Recovery | None
+    outside_transaction: bool  # no rollback of the caller's open transaction can undo the effect
 
 
 class Delivery[T]:
     """Pass the steps of `claim`, `recover` and `confirm` to `run` or `start`. Call `close` at the end, whatever happened."""
 
-    def __init__(self, engine: Engine, event: Event, options: Options) -> None:
+    def __init__(self, engine: Engine, event: Event, handler: Callable[..., object], options: Options) -> None:
         if unknown := options.keys() - Options.__optional_keys__:
             raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
         if (lease := options.get("lease")) is not None and not 1 <= lease <= 86400:
             raise ValueError("lease must be between 1 s and 24 h")
         self._engine, self._event, self._options = engine, event, options
-        self._codec = options.get("codec", JSON)
+        self._codec = options.get("codec") or handler_codec(handler)
         self._lease_field: _wire.Body = {"lease": f"{lease:.3f}s"} if lease else {}
         self._attempt_id = str(uuid.uuid4())
         self._identity: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": self._attempt_id}

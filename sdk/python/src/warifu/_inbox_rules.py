@@ -8,10 +8,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from warifu import _result
+from warifu._codec import Codec
 from warifu._databases import Query, Savepoint
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import NAME, Event, same_content
-from warifu._result import Codec, Result, Stored
+from warifu._result import Result, Stored
+from warifu._transactions import inbox_handler
 
 _ROUNDS = 4  # a rejection needs a second round, and a sweep can delete the conflicting record
 _SWEEP_GRACE = 3600  # covers clock skew, and transactions that read the clock at their start
@@ -131,7 +133,8 @@ async def _run[T](handler: Callable[[], Awaitable[T]], rejection: Reject | None,
     if rejection:
         return _result.fresh("REJECTED", rejection.value, codec)
     try:
-        return _result.fresh("SUCCEEDED", await handler(), codec)
+        with inbox_handler():
+            return _result.fresh("SUCCEEDED", await handler(), codec)
     except (WarifuError, Retryable) as cause:
         raise handler_failure(cause) from cause
 

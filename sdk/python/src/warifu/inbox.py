@@ -4,10 +4,11 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import cast
 
+from warifu._codec import JSON, Codec, handler_codec
 from warifu._databases import async_savepoint, blocking_savepoint
 from warifu._event import Event
 from warifu._inbox_rules import BaseInbox
-from warifu._result import JSON, Codec, Result
+from warifu._result import Result
 
 __all__ = ["AsyncInbox", "Inbox"]
 
@@ -26,7 +27,7 @@ class Inbox(BaseInbox):
         async def call() -> T:
             return handler()
 
-        return _finish(self._apply(blocking_savepoint(database), event, call, codec))
+        return _finish(self._apply(blocking_savepoint(database), event, call, _codec_for(handler, codec)))
 
     def sweep(self, database: object, limit: int = 1000) -> int:
         """Deletes up to `limit` records that expired an hour ago by both clocks, and returns their number."""
@@ -47,11 +48,15 @@ class AsyncInbox(BaseInbox):
                 raise TypeError("AsyncInbox needs an async handler; define it with async def")
             return pending
 
-        return await self._apply(async_savepoint(database), event, call, codec)
+        return await self._apply(async_savepoint(database), event, call, _codec_for(handler, codec))
 
     async def sweep(self, database: object, limit: int = 1000) -> int:
         """Like `Inbox.sweep`."""
         return await self._sweep(async_savepoint(database), limit)
+
+
+def _codec_for(handler: Callable[[], object], given: Codec) -> Codec:
+    return handler_codec(handler) if given is JSON else given
 
 
 def _finish[T](rules: Coroutine[object, None, T]) -> T:

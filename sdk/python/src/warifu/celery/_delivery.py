@@ -125,7 +125,12 @@ class Delivery:
                 probe(task.client, event)  # a claim before another worker's resent completion would repeat the task
                 raise WarifuError("IN_PROGRESS", "Warifu is back, and completions go first")
             result = task.client.do(
-                event, lambda _: self._run(confirm_by), lease=task.lease, recovery=task.recovery, codec=_CODEC
+                event,
+                lambda _: self._run(confirm_by),
+                lease=task.lease,
+                recovery=task.recovery,
+                codec=_CODEC,
+                outside_transaction=task.outside_transaction,
             )
             return result.value
         finally:

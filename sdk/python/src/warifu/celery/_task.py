@@ -13,7 +13,7 @@ from warifu.celery._core import Digests, EventId
 from warifu.celery._delivery import MAPS, Delivery, Replaced, depth, retrying
 from warifu.celery._names import default_consumer
 
-_OPTIONS = ("client", "consumer", "event_id", "digests", "lease", "recovery", "wait_max")
+_OPTIONS = ("client", "consumer", "event_id", "digests", "lease", "recovery", "outside_transaction", "wait_max")
 
 
 class WarifuTask(celery.Task[..., object]):
@@ -28,6 +28,7 @@ class WarifuTask(celery.Task[..., object]):
     digests: Digests | None = None
     lease: float | None = None
     recovery: Recovery | None = None
+    outside_transaction: bool = False
     wait_max: float = 7 * 86400  # after so many seconds of waiting, a task fails with its last error
 
     @property
