@@ -2,8 +2,9 @@
 
 import asyncio
 import inspect
+import time
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, closing
 from functools import wraps
 from types import TracebackType
 from typing import Unpack, cast
@@ -13,8 +14,8 @@ from warifu._codec import function_codec
 from warifu._delivery import Delivery, Options
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._lease import Grant
-from warifu._loop import LoopState
-from warifu._recovery import Doubt, Recovery, looking_up
+from warifu._loop import LoopState, Turn
+from warifu._recovery import Doubt, looking_up
 from warifu._result import Result
 from warifu._transactions import refuse_transaction_async
 
@@ -31,30 +32,16 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
         """
         engine, loop = self._engine(), asyncio.get_running_loop()
         shared = engine.loops.get(loop) or engine.loops.setdefault(loop, LoopState(loop, engine.timeout))
+        turn, arrived = shared.next_turn(), time.monotonic()
         shared.deliveries += 1
-        delivery = None
         try:
-            await shared.take_turn()
-            try:
-                if not options.get("outside_transaction"):
-                    await refuse_transaction_async()
-                delivery = Delivery[T](engine, event, handler, options)
-                step = await shared.claimed(delivery.start(delivery.claim()))
-            finally:
-                shared.end_turn()
-            if isinstance(step, Doubt):
-                found = await _look_up(step.recovery, event)
-                step = await shared.result(delivery.start(delivery.recover(step, found)))
-            if isinstance(step, Grant):
-                with delivery.handling(step) as finish:
-                    async with _LeaseWatch(step):
-                        value = handler(step)  # a plain function has already had its effect
-                        finish(await value if inspect.isawaitable(value) else cast(T, value))
-                step = await shared.result(delivery.start(delivery.confirm()))
-            return unless_rejected(step)
+            await turn  # a whole burst gets here in one pass of the loop, so all other work comes later
+            shared.check_outage(arrived)
+            if not options.get("outside_transaction"):
+                await refuse_transaction_async()
+            return await _deliver(Delivery(engine, event, handler, options), handler, shared, turn)
         finally:
-            if delivery:
-                delivery.close()
+            shared.end_turn(turn)
             shared.deliveries -= 1
             if not shared.deliveries:
                 del engine.loops[loop]
@@ -85,9 +72,27 @@ class AsyncClient(BaseClient, AbstractAsyncContextManager["AsyncClient"]):
         await self.close()
 
 
-async def _look_up(recovery: Recovery, event: Event) -> object:
+async def _deliver[T](
+    delivery: Delivery[T], handler: Callable[[Grant], Awaitable[T]], shared: LoopState, turn: Turn
+) -> Result[T]:
+    with closing(delivery):
+        step = await shared.claimed(delivery.start(delivery.claim()))
+        shared.end_turn(turn)  # a lookup or handler may be slow, or deliver another event
+        if isinstance(step, Doubt):
+            found = await _look_up(step)
+            step = await shared.result(delivery.start(delivery.recover(step, found)))
+        if isinstance(step, Grant):
+            with delivery.handling(step) as finish:
+                async with _LeaseWatch(step):
+                    value = handler(step)  # a plain function has already had its effect
+                    finish(await value if inspect.isawaitable(value) else cast(T, value))
+            step = await shared.result(delivery.start(delivery.confirm()))
+        return unless_rejected(step)
+
+
+async def _look_up(doubt: Doubt) -> object:
     with looking_up():
-        found = await asyncio.to_thread(recovery.lookup, event)
+        found = await asyncio.to_thread(doubt.look_up)
         return await asyncio.wait_for(found, _LOOKUP_TIMEOUT) if isinstance(found, Awaitable) else found
 
 

@@ -56,11 +56,12 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         """
         if not options.get("outside_transaction"):
             refuse_transaction()
-        with closing(Delivery[T](self._engine(), event, handler, options)) as delivery:
+        delivery: Delivery[T] = Delivery(self._engine(), event, handler, options)
+        with closing(delivery):
             step = delivery.run(delivery.claim())
             if isinstance(step, Doubt):
                 with looking_up():
-                    found = step.recovery.lookup(event)
+                    found = step.look_up()
                 step = delivery.run(delivery.recover(step, found))
             if isinstance(step, Grant):
                 with delivery.handling(step) as finish:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Literal, TypedDict
 
 from warifu import _result, _wire
@@ -81,7 +82,7 @@ class Delivery[T]:
             return self._decide(call)
         if (left := recovery.delay - doubt.seconds("age")) > 0:
             raise WarifuError("IN_PROGRESS", "an earlier attempt's effect may still appear", retry_after=left)
-        return Doubt(recovery, doubt.get("fence", ""))
+        return Doubt(partial(recovery.lookup, self._event), doubt.get("fence", ""))
 
     def recover(self, doubt: Doubt, found: object) -> Steps[Result[T] | Grant]:
         """`found` is what the lookup returned."""

@@ -38,8 +38,12 @@ class Event:
             raise WarifuError("INVALID", "the event ID must be a string with 1-512 bytes of UTF-8 and no NUL")
         if self.time is not None and self.time.utcoffset() is None:
             raise WarifuError("INVALID", "the event's time must have a time zone")
-        if not isinstance(self.digests, Sequence) or len({digest.scheme for digest in self.digests}) < len(self.digests):
+        if self.digests != () and not _has_distinct_schemes(self.digests):
             raise WarifuError("INVALID", "the digests must be a list of Digest with different schemes")
+
+
+def _has_distinct_schemes(digests: Sequence[Digest]) -> bool:
+    return isinstance(digests, Sequence) and len({digest.scheme for digest in digests}) == len(digests)
 
 
 EventId = str | Callable[..., str | int | UUID]  # the name of a parameter, or a function of the arguments

@@ -8,7 +8,9 @@ from contextlib import suppress
 from warifu._errors import WarifuError
 from warifu._steps import Task
 
-_CLAIMS_MAX = 512  # enough to fill the batches, and few enough that one turn of the loop stays short
+_CLAIMS_MAX = 256  # enough to fill the batches, and few enough that one pass of the loop stays short
+
+type Turn = asyncio.Future[None]
 
 
 class LoopState:
@@ -17,40 +19,39 @@ class LoopState:
     def __init__(self, loop: asyncio.AbstractEventLoop, timeout: float) -> None:
         self.deliveries = 0
         self._loop, self._timeout = loop, timeout
-        self._turns_free = _CLAIMS_MAX
-        self._waiting: deque[asyncio.Future[None]] = deque()
+        self._claiming: set[Turn] = set()
+        self._waiting: deque[Turn] = deque()
         self._outage = False  # the last claim found no server
         self._finished: deque[asyncio.Future[None]] = deque()
         self._resume_scheduled = False
 
-    async def take_turn(self) -> None:
-        """Waits until the caller may claim. A burst waits here, where it holds no grant and costs next to nothing.
+    def next_turn(self) -> Turn:
+        """Returns a future that is done once the caller may claim. A burst waits for these, and holds no grant meanwhile."""
+        turn: Turn = asyncio.Future(loop=self._loop)
+        if len(self._claiming) < _CLAIMS_MAX:
+            self._begin(turn)
+        else:
+            self._waiting.append(turn)
+        return turn
 
-        In an outage, a caller that has already waited for `timeout` fails, because each turn could take three more.
-        """
-        if self._turns_free:
-            self._turns_free -= 1
-            return
-        since, turn = time.monotonic(), self._loop.create_future()
-        self._waiting.append(turn)
-        try:
-            await turn
-        except asyncio.CancelledError:
-            if not turn.cancelled():
-                self.end_turn()
-            raise
-        if self._outage and time.monotonic() - since > self._timeout:
-            self.end_turn()
+    def end_turn(self, turn: Turn) -> None:
+        """It accepts a turn that has not begun, or has already ended."""
+        turn.cancel()
+        self._claiming.discard(turn)
+        while self._waiting and len(self._claiming) < _CLAIMS_MAX:
+            if not (following := self._waiting.popleft()).cancelled():
+                self._begin(following)
+
+    def _begin(self, turn: Turn) -> None:
+        self._claiming.add(turn)
+        turn.set_result(None)
+
+    def check_outage(self, arrived: float) -> None:
+        """In an outage, a caller that has waited for a whole timeout fails, because each turn could take three more."""
+        if self._outage and time.monotonic() - arrived > self._timeout:
             error = WarifuError("UNAVAILABLE", "the claim was not sent, because earlier ones got no answer")
             error.not_applied = True
             raise error
-
-    def end_turn(self) -> None:
-        while self._waiting:  # asyncio.Semaphore would scan all its cancelled waiters at each release
-            if not (turn := self._waiting.popleft()).cancelled():
-                turn.set_result(None)
-                return
-        self._turns_free += 1
 
     async def claimed[T](self, task: Task[T]) -> T:
         """Like `result`, for a claim, whose end tells whether there is an outage."""

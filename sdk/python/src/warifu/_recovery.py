@@ -30,7 +30,7 @@ class Recovery:
 class Doubt:
     """A claim's end if the lookup is due."""
 
-    recovery: Recovery
+    look_up: Callable[[], object]
     fence: str
 
 
