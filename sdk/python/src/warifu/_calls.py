@@ -31,7 +31,7 @@ _BATCHES = {
 
 
 class Transport(Protocol):
-    def post(self, method: str, body: str) -> Message:
+    def call(self, method: str, body: str) -> Message:
         """Sends one request to the ClaimService. Raises WarifuError."""
 
     def close(self) -> None:
@@ -77,8 +77,8 @@ def _post(transport: Transport, calls: Sequence[Call]) -> list[Message | WarifuE
     first = calls[0]
     batch = _BATCHES.get(first.method)
     if not batch or (len(calls) == 1 and batch.method != first.method):
-        return [_checked(transport.post(first.method, first.text), first)]
-    results = transport.post(batch.method, f'{{"items":[{",".join(call.text for call in calls)}]}}').children("results")
+        return [_checked(transport.call(first.method, first.text), first)]
+    results = transport.call(batch.method, f'{{"items":[{",".join(call.text for call in calls)}]}}').children("results")
     if len(results) != len(calls):
         raise malformed("number of results")
     return [

@@ -44,7 +44,7 @@ class HttpTransport:
         self._ssl_context = ssl_context
         self._pools: dict[int | None, urllib3.HTTPConnectionPool] = {}  # by the owner of their sockets
 
-    def post(self, method: str, body: str) -> Message:
+    def call(self, method: str, body: str) -> Message:
         """If the server refuses the key, this tries the one that its file now holds."""
         key = self._key
         try:

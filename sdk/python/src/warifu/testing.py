@@ -54,7 +54,7 @@ class FakeWarifu:
                 if record.state == "IN_PROGRESS":
                     record.state = "IN_DOUBT" if hold else "RELEASED"
 
-    def post(self, method: str, body: str) -> Message:
+    def call(self, method: str, body: str) -> Message:
         """The clients' transport. Tests need not call it."""
         if not self.available:
             raise WarifuError("UNAVAILABLE", "FakeWarifu.available is false")
