@@ -1,9 +1,11 @@
 """The client in a process that gevent has patched."""
 
+import itertools
 import subprocess
 import sys
+from urllib.parse import urlsplit
 
-from harness import ENV, TIMEOUT
+from harness import ENV, TIMEOUT, TCPProxy
 
 PRELUDE = """
 from gevent import monkey
@@ -18,9 +20,9 @@ def together(count, function):
 """
 
 
-def run(program, server, event):
+def run(program, server, event, url=None):
     command = [sys.executable, "-c", PRELUDE + program, event.consumer, event.id]
-    env = ENV | {"WARIFU_URL": server.url, "WARIFU_API_KEY": server.key}
+    env = ENV | {"WARIFU_URL": url or server.url, "WARIFU_API_KEY": server.key}
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout.strip()
@@ -58,3 +60,57 @@ with gevent.Timeout(0, False):
 """
     assert run(program, server, held_event) == ""
     assert run("print(deliver(0, lambda grant: grant.attempt).value)", server, held_event) == "2"
+
+
+def test_background_threads_do_not_wait_for_the_lock_of_a_log_handler(server, proxy, held_event):
+    """A greenlet can hold that lock while another blocks. Contention across threads can also hang gevent's locks."""
+    program = """
+import logging
+class Slow(logging.Handler):
+    seen = set()
+    def emit(self, record):
+        self.seen.add(record.name.partition(".")[0])
+        if record.name == "application":
+            ctypes.CDLL(None).sleep(5)
+logging.basicConfig(handlers=[Slow()], level=logging.DEBUG)
+def handler(grant):
+    logging.getLogger("application").info("charging")
+    return grant.lost
+print(deliver(0, handler, lease=4).value, sorted(Slow.seen))
+"""
+    proxy.lose_requests["Extend"] = 1
+    assert run(program, server, held_event, proxy.url) == "False ['application', 'urllib3', 'warifu']"
+
+
+def test_greenlet_that_is_suspended_inside_a_lock_stalls_no_other(server, event):
+    """The garbage collector can run a finalizer that does I/O at any point."""
+    program = """
+def collect(_):
+    with client._engine()._lock:
+        time.sleep(0.3)
+deliver(0, lambda _: 0)
+gevent.spawn(collect, None)
+time.sleep(0.1)
+print(deliver(1, lambda _: "ran").value)
+"""
+    assert run(program, server, event) == "ran"
+
+
+def test_kept_error_is_collected_quietly_after_its_thread_has_ended(server, event):
+    """The error refers to its connection pool, whose next connection stays open."""
+    program = """
+def attempt(number):
+    try:
+        return deliver(number, lambda _: 1)
+    except warifu.WarifuError as error:
+        return error
+errors = [attempt(number) for number in range(5)]
+time.sleep(3)
+print(errors[0].kind, errors[-1].value)
+del errors
+import gc; gc.collect()
+"""
+    with TCPProxy("127.0.0.1", urlsplit(server.url).port) as proxy:
+        accepted = itertools.count()
+        proxy.verify_request = lambda *_: next(accepted) >= 3  # drops each try of the first claim
+        assert run(program, server, event, f"http://127.0.0.1:{proxy.port}") == "UNAVAILABLE 1"

@@ -127,17 +127,17 @@ class Backlog:
         with self._lock:
             reports = list(self._jobs)
         tasks = [self._background.start(self._send_last(report, max(deadline, report.due))) for report in reports]
-        for task in tasks:
+        for report, task in zip(reports, tasks, strict=True):
             task.wait()
+            with self._lock:
+                if report not in self._jobs:
+                    continue
+                self._remove(report)
+            _log_unrecorded(report)
 
     def _send_last(self, report: Report, until: float) -> Steps[None]:
-        while not (yield from self.send(report)) and time.monotonic() < until:
+        while not (yield from self.send(report)) and report in self._jobs and time.monotonic() < until:
             yield Pause(0.2)
-        with self._lock:
-            if report not in self._jobs:
-                return
-            self._remove(report)
-        _log_unrecorded(report)
 
     def _resend(self, report: Report) -> Task[bool]:
         return self._background.start(self.send(report))

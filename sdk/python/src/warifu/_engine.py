@@ -7,7 +7,7 @@ import time
 from collections import Counter, OrderedDict
 from weakref import WeakSet
 
-from warifu import _steps, _threads
+from warifu import _gevent, _steps, _threads
 from warifu._backlog import Backlog
 from warifu._calls import Transport
 from warifu._errors import WarifuError
@@ -40,7 +40,7 @@ class Engine:
     @property
     def batching(self) -> bool:
         """Whether a blocking caller leaves its calls to the background. Another greenlet could block a greenlet's call."""
-        return len(self._deliveries) > _UNBATCHED_MAX or _threads.green()
+        return len(self._deliveries) > _UNBATCHED_MAX or _gevent.patched()
 
     def run[T](self, steps: Steps[T]) -> T:
         return self.background.start(steps).wait() if self.batching else self.run_here(steps)

@@ -58,7 +58,10 @@ class HttpTransport:
 
     def close(self) -> None:
         """Closes the idle connections. Requests in flight and later ones still work."""
-        self._pools.pop(_threads.socket_owner(), None)  # urllib3 closes a pool that no request uses any more
+        owner = _threads.socket_owner()
+        # urllib3 closes a shared pool once no request uses it. An owned one must be closed before its thread ends.
+        if (pool := self._pools.pop(owner, None)) and owner:
+            pool.close()
 
     def _pool(self) -> urllib3.HTTPConnectionPool:
         owner = _threads.socket_owner()
