@@ -23,6 +23,7 @@ import psycopg
 import pydantic
 import pytest
 from harness import ENV, TIMEOUT, fails_with, never
+from sqlalchemy import orm
 
 import warifu
 from warifu.inbox import Inbox
@@ -133,6 +134,40 @@ class Span(pydantic.BaseModel, arbitrary_types_allowed=True):
     ]
 
 
+class Patch(pydantic.BaseModel):
+    id: UUID = pydantic.Field(default_factory=uuid4)
+    note: str | None = None
+    parts: list[Patch] = []
+
+
+class Charge(pydantic.BaseModel):
+    cents: Annotated[int, pydantic.AfterValidator(lambda euros: 100 * euros)]
+    fee: Annotated[Decimal, pydantic.PlainSerializer(lambda fee: f"${fee:.1f}")] = PRICE
+    at: Annotated[pydantic.AwareDatetime, pydantic.PlainSerializer(lambda at: at.replace(microsecond=0))] = NOON
+
+
+class Listing[T](pydantic.BaseModel):
+    items: list[T]
+
+
+class Session(pydantic.BaseModel):
+    _token: UUID = pydantic.PrivateAttr(default_factory=uuid4)
+
+
+@dataclass
+class Ticket:
+    def __post_init__(self):
+        self.token = uuid4()
+
+
+class Table(orm.MappedAsDataclass, orm.DeclarativeBase): ...
+
+
+class Account(Table):
+    __tablename__ = "accounts"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+
 def decorated(client, annotation, value, **options):
     def function(event_id) -> annotation:
         return value() if callable(value) else value
@@ -170,6 +205,12 @@ INVOICE = Invoice(sum=PRICE, link="https://example.com/a", details={"fee": PRICE
         (Path, Path("receipts/1.pdf")),
         (pydantic.JsonValue, {"a": [1, None]}),
         (Span, Span(value=3)),
+        (Charge, Charge(cents=5)),
+        (Listing[Charge], Listing(items=[Charge(cents=5)])),
+        (Listing[Charge], Listing[Charge](items=[Charge(cents=5)])),
+        (pydantic.RootModel[list[Charge]], pydantic.RootModel[list[Charge]]([Charge(cents=5)])),
+        (dict, {"link": INVOICE.link}),
+        *[(timedelta, value) for value in (timedelta(days=99999, microseconds=1), timedelta.max, timedelta.min)],
         (list[dict], [{"total": PRICE}] * 5000),
         (list[Decimal | int | None], Random(1).choices([1, PRICE, None], k=40_000)),  # too many tags, but it needs none
         # These values do not match their annotations.
@@ -193,9 +234,43 @@ def test_duplicate_gets_an_equal_value_without_an_annotation(other, event, value
     assert other.do(event, never).value == value
 
 
-def test_time_in_a_repeated_hour_keeps_its_offset(other, event):
-    other.do(event, lambda _: datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")))
-    assert other.do(event, never).value.isoformat() == "2026-10-25T02:30:00+01:00"
+@pytest.mark.parametrize(("month", "day", "fold"), [(10, 25, 0), (10, 25, 1), (3, 29, 0)])
+def test_time_in_a_repeated_or_skipped_hour_keeps_its_zone(other, event, month, day, fold):
+    first = other.do(event, lambda _: datetime(2026, month, day, 2, 30, fold=fold, tzinfo=ZoneInfo("Europe/Berlin"))).value
+    replay = other.do(event, never).value
+    assert (replay, replay.isoformat()) == (first, first.isoformat())
+
+
+def test_model_keeps_which_fields_were_set(other, event):
+    function = decorated(other, Patch, Patch(parts=[Patch(note=None), Patch()]))
+    first, replay = function(event.id), function(event.id)
+    assert (replay, replay.model_dump(exclude_unset=True)) == (first, {"parts": [{"note": None}, {}]})
+
+
+def test_dataclass_keeps_an_attribute_that_is_no_field(other, event):
+    function = decorated(other, Ticket, Ticket)
+    assert function(event.id).token == function(event.id).token
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "names"),
+    [
+        (list[Invoice], [Invoice(sum=PRICE, note="private")], ["value[0].note"]),
+        (Session, Session(), ["value._token"]),
+        (dict, {"paid": Paid(PRICE)}, ["value['paid']", "Paid"]),
+        (str, Opaque(), ["Opaque"]),
+        (Account, Account(1), ["Account", "SQLAlchemy"]),
+        (Login, Login(passwords=["private"]), ["secret"]),
+    ],
+)
+def test_log_names_what_cannot_be_stored(other, event, caplog, annotation, value, names):
+    def handler(_) -> annotation:
+        return value
+
+    other.do(event, handler)
+    (message,) = caplog.messages
+    assert all(name in message for name in names)
+    assert "annotate" not in message and "private" not in message
 
 
 def test_rejection_keeps_its_types(other, event):

@@ -11,10 +11,14 @@ from decimal import Decimal
 from enum import Enum
 from functools import cache
 from types import NoneType
-from typing import Annotated, Literal, NewType, TypeAliasType, TypeVar, Union, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Literal, NewType, TypeAliasType, TypeVar, Union, get_args, get_origin
 
 from warifu import _pydantic
 from warifu._tagged import PARSERS, Instance, without_classes
+from warifu._values import check_not_mapped
+
+if TYPE_CHECKING:
+    from pydantic import BaseModel
 
 type Builder = Callable[[object], object]
 """Raises an exception if the tree does not fit the type."""
@@ -111,8 +115,11 @@ class Scope:
     def _with_subclasses(self, base: type, arguments: tuple[object, ...]) -> Builder:
         @cache
         def builder(kind: type) -> Builder:
+            if _pydantic.is_constructible(kind):
+                return _model(kind)
             if _pydantic.is_model(kind):
                 return _through_pydantic(kind)
+            check_not_mapped(kind)
             return self._definition(kind, arguments, lambda scope: _dataclass(kind, scope._fields(kind)))
 
         builder(base)
@@ -149,7 +156,42 @@ def _subclass(base: type, name: str) -> type | None:
 
 def _through_pydantic(kind: type) -> Builder:
     _pydantic.check(kind)
-    return lambda tree: _pydantic.load(kind, without_classes(tree))
+
+    def build(tree: object) -> object:
+        value = _pydantic.load(kind, without_classes(tree))
+        if isinstance(tree, Instance):
+            _pydantic.fields_set(value).symmetric_difference_update(tree.unset)
+        return value
+
+    return build
+
+
+def _model(kind: type[BaseModel]) -> Builder:
+    validate = _through_pydantic(kind)
+
+    @cache
+    def builder(name: str) -> Builder:
+        kind.model_rebuild(raise_errors=False)  # it resolves the names that were defined after the model
+        return Scope(kind).builder(kind.model_fields[name].annotation if name in kind.model_fields else object)
+
+    def field(name: str, tree: object) -> object:
+        """A validator may return another type than the field's annotation. The tags alone restore the standard ones."""
+        if not isinstance(tree, (Instance, dict, *_SEQUENCES)):
+            return tree
+        try:
+            return builder(name if name in kind.model_fields else "")(tree)
+        except Exception as cause:
+            if without_classes(tree) == tree:
+                return tree
+            raise TypeError(f"{kind.__name__}.{name}: {cause}") from cause
+
+    def build(tree: object) -> object:
+        if not (isinstance(tree, Instance) and tree.by_fields):
+            return validate(tree)
+        data = {"root": tree.data} if kind.__pydantic_root_model__ else _expect(tree, dict)
+        return _pydantic.construct(kind, tree.name, {name: field(name, item) for name, item in data.items()}, tree.unset)
+
+    return build
 
 
 def _union(members: list[Builder]) -> Builder:
@@ -240,6 +282,10 @@ def _dataclass(kind: type, fields: Mapping[str, Builder]) -> Builder:
         instance = kind(**{name: value for name, value in values.items() if name in parameters})
         for name, value in values.items():  # __post_init__ may have changed a field again
             object.__setattr__(instance, name, value)
+        if isinstance(tree, Instance) and hasattr(instance, "__dict__"):  # attributes that are not fields
+            vars(instance).update(
+                {name: without_classes(item) for name, item in _expect(tree, dict).items() if name not in fields}
+            )
         return instance
 
     return build

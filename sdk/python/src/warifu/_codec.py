@@ -13,7 +13,7 @@ from types import FunctionType
 
 from warifu._annotations import Builder, Scope
 from warifu._tagged import flatten, is_json, restore, without_classes
-from warifu._values import same, tree_of
+from warifu._values import check_same, tree_of
 
 # Keys of a result's metadata.
 _TAGS = "warifu-python-types"
@@ -39,6 +39,7 @@ class TypedCodec(Codec):
     encode: Callable[..., bytes | str] = _dumps
     decode: Callable[[bytes], object] = json.loads
     build: Builder = without_classes
+    refusal: str = ""  # why the annotation is not used
 
 
 JSON = TypedCodec()  # for a value without an annotation
@@ -68,8 +69,8 @@ def handler_codec(handler: Callable[..., object]) -> Codec:
         return known[0]
     try:
         codec = function_codec(function)
-    except Exception:
-        codec = JSON
+    except Exception as error:
+        codec = TypedCodec(refusal=str(error.__cause__ or error))
     if len(_by_handler) >= _HANDLERS_MAX:
         _by_handler.clear()
     _by_handler[key] = codec, sources  # while the sources live, no other object has their IDs
@@ -99,15 +100,27 @@ def encode(value: object, codec: Codec) -> tuple[bytes, dict[str, str]]:
     if is_json(value):
         body = _dumps(value).encode()
         return body, {} if codec.build is without_classes or decode(body, {}, codec) == value else {_UNANNOTATED: "true"}
+    try:
+        return _encode_typed(value, codec, by_fields=True)
+    except Exception as error:
+        with suppress(Exception):  # only a model's own serializer and validator may know a field's type
+            return _encode_typed(value, codec, by_fields=False)
+        raise ValueError(codec.refusal or str(error)) from error
+
+
+def _encode_typed(value: object, codec: TypedCodec, *, by_fields: bool) -> tuple[bytes, dict[str, str]]:
     tags: list[str] = []
-    body = _dumps(flatten(tree_of(value), tags)).encode()
+    body = _dumps(flatten(tree_of(value, by_fields=by_fields), tags)).encode()
     packed = base64.b64encode(zlib.compress(_dumps(tags).encode())).decode()
     tagged = {_TAGS: packed} if len(packed) <= _TAGS_MAX else {}  # the annotation alone may be enough
-    for metadata in tagged, tagged | {_UNANNOTATED: "true"}:
+    try:
+        check_same(value, decode(body, tagged, codec))
+    except Exception:
         with suppress(Exception):
-            if same(value, decode(body, metadata, codec)):
-                return body, metadata
-    raise ValueError("a replay would differ: the annotation lacks one of the value's types, or a model loses data")
+            check_same(value, decode(body, unannotated := tagged | {_UNANNOTATED: "true"}, codec))
+            return body, unannotated
+        raise
+    return body, tagged
 
 
 def decode(body: bytes, metadata: Mapping[str, str], codec: Codec) -> object:

@@ -73,8 +73,8 @@ def _encode(outcome: Outcome, value: object, codec: Codec) -> Stored:
     try:
         body, metadata = encode(value, codec)
         return Stored(outcome, body, JSON_TYPE, metadata)
-    except Exception:  # the effect has happened, so the event must still be completed
-        log.exception("a handler's value cannot be stored, so duplicates get NO_RESULT; annotate its return type or pass a codec")
+    except Exception as error:  # the effect has happened, so the event must still be completed
+        log.exception("duplicates get NO_RESULT, because the value cannot be stored without a codec: %s", error)  # noqa: TRY401
         return Stored(outcome, b"", JSON_TYPE, {_UNENCODABLE: "true"})
 
 

@@ -10,9 +10,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
-_INSTANCE = "@"
+from warifu import _pydantic
+
+_INSTANCE, _BY_FIELDS, _URL, _ZONED = "@", "=", "url", "zoned"
+_SEPARATOR = "\n"  # between a tag and its arguments
 _JSON_KEY = "key"  # a dict's key is the JSON text of another type than str
 
 # Stored results use the names of these types as tags.
@@ -23,7 +28,7 @@ PARSERS: dict[type, Callable[[str], object]] = {
     datetime: datetime.fromisoformat,  # before date, which is its base class
     date: date.fromisoformat,
     time: time.fromisoformat,
-    timedelta: lambda seconds: timedelta(seconds=float(seconds)),
+    timedelta: lambda seconds: timedelta(microseconds=round(Fraction(seconds) * 10**6)),
     bytes: lambda text: base64.b64decode(text, validate=True),
     float: float,  # for NaN and the infinities
 }
@@ -36,6 +41,8 @@ class Instance:
 
     name: str
     data: object
+    by_fields: bool = False  # the data is a model's field values, which must not be validated again
+    unset: frozenset[str] = frozenset()  # the names that are in only one of the data and a model's model_fields_set
 
 
 def is_json(value: object) -> bool:
@@ -52,7 +59,8 @@ def text_of(scalar: object) -> str:
         case date() | time():
             return scalar.isoformat()
         case timedelta():
-            return f"{scalar.total_seconds():f}"
+            seconds, microseconds = divmod(abs(scalar // timedelta.resolution), 10**6)  # a float would round
+            return f"{'-' if scalar.days < 0 else ''}{seconds}.{microseconds:06}"
         case bytes():
             return base64.b64encode(scalar).decode()
         case _:
@@ -66,7 +74,7 @@ def flatten(tree: object, tags: list[str]) -> object:
         return tree
     match tree:
         case Instance():
-            tags.append(_INSTANCE + tree.name)
+            tags.append(_SEPARATOR.join([_BY_FIELDS if tree.by_fields else _INSTANCE, tree.name, *sorted(tree.unset)]))
             return flatten(tree.data, tags)
         case dict():
             tags.append("")
@@ -74,6 +82,12 @@ def flatten(tree: object, tags: list[str]) -> object:
         case list() | tuple() | set() | frozenset():
             tags.append("" if isinstance(tree, list) else type(tree).__name__)
             return [flatten(item, tags) for item in tree]
+        case datetime(tzinfo=ZoneInfo(key=str(zone))):
+            tags.append(_SEPARATOR.join([_ZONED, zone, str(tree.fold)]))
+            return text_of(tree)
+        case _ if _pydantic.is_url(type(tree)):
+            tags.append(_SEPARATOR.join([_URL, type(tree).__name__]))
+            return text_of(tree)
         case _:
             tags.append(next(kind.__name__ for kind in PARSERS if isinstance(tree, kind)))
             return text_of(tree)
@@ -90,9 +104,13 @@ def _flatten_key(key: object, tags: list[str]) -> str:
 
 def restore(plain: object, tags: Iterator[str]) -> object:
     """The inverse of `flatten`."""
-    tag = next(tags)
-    if tag.startswith(_INSTANCE):
-        return Instance(tag.removeprefix(_INSTANCE), restore(plain, tags))
+    tag, *arguments = next(tags).split(_SEPARATOR)
+    if tag in (_INSTANCE, _BY_FIELDS):
+        return Instance(arguments[0], restore(plain, tags), tag == _BY_FIELDS, frozenset(arguments[1:]))
+    if tag == _ZONED:
+        return datetime.fromisoformat(str(plain)).replace(tzinfo=ZoneInfo(arguments[0]), fold=int(arguments[1]))
+    if tag == _URL:
+        return _pydantic.url(arguments[0], str(plain))
     if tag == _JSON_KEY:
         return restore(json.loads(str(plain)), tags)
     if isinstance(plain, dict):
