@@ -1,4 +1,4 @@
-"""Whole applications under the `celery` command: their start, Django, and SQS."""
+"""Whole applications under the `celery` command: their start, concurrency, Django, and SQS."""
 
 import json
 import re
@@ -11,6 +11,7 @@ import uuid
 import boto3
 import celery
 import pytest
+import redis
 from harness import ENV, ROOT, TIMEOUT, Process, free_port, until
 
 import warifu
@@ -56,6 +57,49 @@ def test_command_lists_the_consumer_that_an_operator_configures(tmp_path, env, s
     server.cli("consumers", "put", consumer, "--on-lease-loss", "HOLD", "--reason", "a test", "--yes")
     subprocess.check_call([sys.executable, "-c", "import tasks; tasks.charge('listed')"], cwd=tmp_path, env=env, timeout=TIMEOUT)
     assert (name, server.state(warifu.Event(consumer, "listed"))) == ("billing: charge", "COMPLETED")
+
+
+END_TOGETHER = """
+import threading
+from celery import signals
+barrier = threading.Barrier(150)
+signals.task_postrun.connect(lambda **_: barrier.wait(), weak=False)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pool", ["gevent", "threads"])
+def test_tasks_that_end_together_do_not_exhaust_the_redis_connections(tmp_path, env, redis_url, pool):
+    """The concurrency is above both kombu's limit of 10 connections and the result backend's limit of 100."""
+    queue, store, tasks = str(uuid.uuid4()), redis.Redis.from_url(redis_url), 300
+    program = GUIDE.replace(f'"{GUIDE_BROKER}"', f"{redis_url!r}, backend={redis_url!r}")
+    (tmp_path / "tasks.py").write_text(program + END_TOGETHER)
+    with celery.Celery(broker=redis_url, set_as_current=False) as app:
+        keys = [f"celery-task-meta-{app.send_task('tasks.charge', [f'{queue}-{n}'], queue=queue)}" for n in range(tasks)]
+    command = [pool if word == "solo" else word for word in WORKER]
+    with Process([*command, "-c", "150", "-Q", queue], tmp_path / "log", cwd=tmp_path, env=env) as worker:
+        until(lambda: store.exists(*keys) == tasks or "MaxConnectionsError" in worker.log.read_text())
+        assert worker.log.read_text().count("MaxConnectionsError") == 0
+        assert {json.loads(result)["status"] for result in store.mget(keys)} == {"SUCCESS"}
+
+
+@pytest.mark.parametrize(
+    ("on_redis", "options", "given", "limit"),
+    [
+        (True, "base=WarifuTask", {"visibility_timeout": 60}, 2**31),
+        (True, "base=WarifuTask", {"max_connections": 20}, 20),
+        (True, "", {}, None),
+        (False, "base=WarifuTask", {}, None),
+    ],
+)
+def test_worker_lifts_only_the_default_redis_limit(tmp_path, env, redis_url, on_redis, options, given, limit):
+    """The settings have a namespace, as in Django."""
+    program = GUIDE.replace(GUIDE_BROKER, redis_url if on_redis else "memory://")
+    program = program.replace('base=WarifuTask, event_id="order_id"', options)
+    program += f"app.config_from_object({ {'CELERY_BROKER_TRANSPORT_OPTIONS': given} }, namespace='CELERY')\n"
+    program += "import json; app.Worker(pool='solo'); print(json.dumps(app.connection_for_read().transport_options))\n"
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, env=env, timeout=TIMEOUT)
+    assert json.loads(output) == given | ({"max_connections": limit} if limit else {})
 
 
 DJANGO_VIEW = """

@@ -10,17 +10,34 @@ from warifu.celery._core import NAME, close_all, event_reader
 from warifu.celery._delivery import worker_settings
 from warifu.celery._task import WarifuTask
 
+_UNLIMITED = 2**31  # redis-py reads None as 100
+
 
 def start(sender: WorkController, **_: object) -> None:
     worker_settings["time_limit"] = sender.time_limit  # type: ignore[attr-defined]  # the stubs lack it
     problems = [f"task {name!r}: {problem}" for name, task in sender.app.tasks.items() for problem in _problems(task)]
     if problems:  # Celery only logs a signal handler's Exception
         raise SystemExit("\n".join(["Warifu stopped the worker. Correct these options, and start it again:", *problems]))
+    if any(isinstance(task, WarifuTask) for task in sender.app.tasks.values()):
+        _lift_redis_connection_limit(sender.app)
 
 
 def stop_process(**_: object) -> None:
     """A pool process ends with os._exit, which skips the exit handlers."""
     close_all()
+
+
+def _lift_redis_connection_limit(app: celery.Celery) -> None:
+    """Keeps acknowledgements from taking the connection that a new message needs.
+
+    kombu pops a message, and then records it as unacknowledged. If its pool of 10 connections is in use, that step
+    raises, and the message is lost. Under gevent and eventlet, all tasks can acknowledge at once through that pool.
+    The pool opens connections only on demand, so the worker's concurrency bounds it, also after `pool_grow`.
+    """
+    with app.connection_for_read() as connection:  # it connects only on use
+        if connection.transport.driver_type == "redis":
+            # In place, because a setting with a namespace, as in Django, would hide an assigned one.
+            app.conf.broker_transport_options.setdefault("max_connections", _UNLIMITED)
 
 
 def _problems(task: celery.Task[..., object]) -> Iterator[str]:
