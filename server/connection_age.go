@@ -15,7 +15,7 @@ import (
 // not zero, because a client with no other server would then reconnect for every call.
 const impairedAgeMax = 2 * time.Second
 
-const balancedAgeDefault = 30 * time.Second
+const streamAgeDefault = 30 * time.Second
 
 // connectionAge decides when a connection has carried calls for long enough. A balancer that picks
 // a server once per connection can give work to a new server only when clients reconnect.
@@ -42,12 +42,9 @@ func (a connectionAge) start() (expired func() bool) {
 }
 
 // startStream is like start. A balancer cannot take calls away from an open stream, so a stream
-// through one always has a limit, and ends as soon as the server is impaired.
-func (a connectionAge) startStream(balanced bool) (expired func() bool) {
-	if !balanced {
-		return a.start()
-	}
-	a.limit = cmp.Or(a.limit, balancedAgeDefault)
+// always has a limit, and ends as soon as the server is impaired.
+func (a connectionAge) startStream() (expired func() bool) {
+	a.limit = cmp.Or(a.limit, streamAgeDefault)
 	tooOld := a.start()
 	return func() bool { return a.impaired() || tooOld() }
 }

@@ -34,26 +34,6 @@ type rawStream struct {
 	in     *bufio.Reader
 }
 
-// upgrade opens a stream, a long-lived connection for batch calls, with a plain HTTP upgrade.
-// connection is the Connection header, which marks the stream as direct or through a balancer.
-func (r *streamFixture) upgrade(connection, features string) (s *rawStream, status int) {
-	r.t.Helper()
-	socket, err := net.Dial("tcp", strings.TrimPrefix(r.url, "http://"))
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	r.t.Cleanup(func() { _ = socket.Close() })
-	_, _ = fmt.Fprintf(socket, "GET %s HTTP/1.1\r\nHost: x\r\nConnection: %s\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
-		stream.Path, connection, stream.Protocol, stream.FeaturesHeader, features)
-	s = r.newRawStream(socket)
-	response, err := http.ReadResponse(s.in, nil)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	_ = response.Body.Close()
-	return s, response.StatusCode
-}
-
 // webSocket opens a stream as the SDKs do, and leaves the server's greeting unread.
 func (r *streamFixture) webSocket() *rawStream {
 	r.t.Helper()
@@ -64,37 +44,13 @@ func (r *streamFixture) webSocket() *rawStream {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { _ = socket.Close() })
-	return r.newRawStream(socket)
-}
-
-func (r *streamFixture) newRawStream(socket net.Conn) *rawStream {
 	return &rawStream{r, socket, bufio.NewReader(socket)}
 }
-
-type openStream func(*streamFixture) *rawStream
 
 func openWebSocket(r *streamFixture) *rawStream {
 	s := r.webSocket()
 	s.expect("ping")
 	return s
-}
-
-// eachUpgrade runs a test on a WebSocket, and on the legacy upgrade behind a balancer.
-func eachUpgrade(t *testing.T, test func(*testing.T, openStream)) {
-	t.Helper()
-	t.Parallel()
-	for name, open := range map[string]openStream{
-		"WebSocket": openWebSocket,
-		"legacy": func(r *streamFixture) *rawStream {
-			s, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
-			return s
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(t, open)
-		})
-	}
 }
 
 // claim sends one call for each event. "" is an invalid call.
@@ -182,13 +138,12 @@ func TestPairGetsBothResponses(t *testing.T) {
 		"first too large":  {[]string{strings.Repeat("a", stream.PairBytesMax), "b"}, []string{"end", "end", "end"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-				s := open(newStreamFixture(t, true))
-				s.claim(tc.events...)
-				s.expect(tc.want[:2]...)
-				s.claim("c")
-				s.expect(tc.want[2])
-			})
+			t.Parallel()
+			s := openWebSocket(newStreamFixture(t, true))
+			s.claim(tc.events...)
+			s.expect(tc.want[:2]...)
+			s.claim("c")
+			s.expect(tc.want[2])
 		})
 	}
 }
@@ -196,7 +151,7 @@ func TestPairGetsBothResponses(t *testing.T) {
 func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 	t.Parallel()
 	r := newStreamFixture(t, true)
-	s, _ := r.upgrade(stream.Connection, stream.Features)
+	s := openWebSocket(r)
 	stuck, release := context.WithCancel(t.Context())
 	defer release()
 	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
@@ -213,10 +168,13 @@ func TestStuckFirstCallDoesNotHoldBackTheSecondResponse(t *testing.T) {
 // without reaching the store, so it must not cause one.
 func TestBatchOfInvalidCompletionsGetsNoElapsedFrame(t *testing.T) {
 	t.Parallel()
-	s, _ := newStreamFixture(t, true).upgrade(stream.Connection, stream.Features)
+	s := openWebSocket(newStreamFixture(t, true))
 	for range 20 {
 		s.send(&warifuv1.BatchCompleteRequest{Items: []*warifuv1.CompleteRequest{{}}})
 		kind, size, err := stream.ReadPrefix(s.in, 1<<20)
+		for err == nil && kind == stream.Ping { // a slow machine
+			kind, size, err = stream.ReadPrefix(s.in, 1<<20)
+		}
 		if err != nil || kind != stream.Message {
 			t.Fatalf("got a frame of kind %d, %v, want a message", kind, err)
 		}
@@ -224,52 +182,37 @@ func TestBatchOfInvalidCompletionsGetsNoElapsedFrame(t *testing.T) {
 	}
 }
 
-func TestBalancedStreamRequiresAClientThatSupportsPings(t *testing.T) {
+func TestStreamGetsPingsDuringASlowCall(t *testing.T) {
 	t.Parallel()
-	if _, status := newStreamFixture(t, true).upgrade(stream.ConnectionBalanced, ""); status != http.StatusBadRequest {
-		t.Errorf("status %d, want 400", status)
+	r := newStreamFixture(t, true)
+	s := openWebSocket(r)
+	slow := make(chan struct{})
+	r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
+		return storagetest.Fault{Then: func() { <-slow }}
+	})
+	s.claim("a")
+	got := []string{s.next(), s.next()}
+	close(slow)
+	if s.expect("a"); got[0] != "ping" || got[1] != "ping" {
+		t.Errorf("got %q during the call, want two pings", got)
 	}
 }
 
-func TestBalancedStreamGetsPingsDuringASlowCall(t *testing.T) {
-	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := newStreamFixture(t, true)
-		s := open(r)
-		slow := make(chan struct{})
-		r.injectFaults(func(context.Context, storagetest.Call) storagetest.Fault {
-			return storagetest.Fault{Then: func() { <-slow }}
-		})
-		s.claim("a")
-		got := []string{s.next(), s.next()}
-		close(slow)
-		if s.expect("a"); got[0] != "ping" || got[1] != "ping" {
-			t.Errorf("got %q during the call, want two pings", got)
-		}
-	})
-}
-
-func TestBalancedStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
+func TestStreamExpiresEvenWithoutAConnectionAgeLimit(t *testing.T) {
 	t.Parallel()
 	var later atomic.Int64
 	r := newStreamFixture(t, true, func(c *server.Config) {
 		clock := c.Clock
 		c.ConnectionAgeMax, c.Clock = 0, func() time.Time { return clock().Add(time.Duration(later.Load())) }
 	})
-	direct, _ := r.upgrade(stream.Connection, stream.Features)
-	balanced, _ := r.upgrade(stream.ConnectionBalanced, stream.Features)
-	standard := openWebSocket(r)
+	s := openWebSocket(r)
 	later.Store(int64(time.Minute))
 	r.injectFaults(func(_ context.Context, call storagetest.Call) storagetest.Fault {
 		t.Errorf("a declined call reached the store: %+v", call)
 		return storagetest.Fault{}
 	})
-	for _, s := range []*rawStream{balanced, standard} {
-		s.claim("a", "b")
-		s.expect("go away", "end")
-	}
-	r.injectFaults(nil)
-	direct.claim("a")
-	direct.expect("a")
+	s.claim("a", "b")
+	s.expect("go away", "end")
 }
 
 // tcpProxy forwards connections, and counts the pairs that clients send. It can cut a pair's response off.
@@ -393,7 +336,7 @@ func TestLostPairIsAnUnknownOutcome(t *testing.T) {
 }
 
 // A call over HTTP could go to the frozen server that the balancer has just cut the stream off from.
-func TestCallAfterALostBalancedStreamWaitsForANewOne(t *testing.T) {
+func TestCallAfterALostStreamWaitsForANewOne(t *testing.T) {
 	t.Parallel()
 	r := newStreamFixture(t, true)
 	c := r.sdkClient(r.url)

@@ -316,32 +316,30 @@ func TestStreamRejectsBadFrames(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-				s := open(r)
-				in := s.in
-				if _, err := s.socket.Write(bytes.Join(tc.sent, nil)); err != nil {
-					t.Fatal(err)
+			t.Parallel()
+			s := openWebSocket(r)
+			in := s.in
+			if _, err := s.socket.Write(bytes.Join(tc.sent, nil)); err != nil {
+				t.Fatal(err)
+			}
+			if tc.want != 0 {
+				kind, size, _ := stream.ReadPrefix(in, 1<<10)
+				payload, _ := stream.ReadPayload(in, size)
+				if got, err := stream.UnmarshalError(payload); kind != stream.Error || err != nil || got.Code() != tc.want {
+					t.Fatalf("frame %d: %v, %v; want %v", kind, got, err, tc.want)
 				}
-				if tc.want != 0 {
-					kind, size, _ := stream.ReadPrefix(in, 1<<10)
-					payload, _ := stream.ReadPayload(in, size)
-					if got, err := stream.UnmarshalError(payload); kind != stream.Error || err != nil || got.Code() != tc.want {
-						t.Fatalf("frame %d: %v, %v; want %v", kind, got, err, tc.want)
-					}
-				}
-				if _, err := in.ReadByte(); !errors.Is(err, io.EOF) && websocket.CloseStatus(err) != websocket.StatusNormalClosure {
-					t.Errorf("the stream is still open: %v", err)
-				}
-			})
+			}
+			if _, err := in.ReadByte(); !errors.Is(err, io.EOF) && websocket.CloseStatus(err) != websocket.StatusNormalClosure {
+				t.Errorf("the stream is still open: %v", err)
+			}
 		})
 	}
 }
 
 func TestIdleStreamGetsGoAwayOnDrain(t *testing.T) {
-	eachUpgrade(t, func(t *testing.T, open openStream) { //nolint:thelper // a subtest
-		r := newStreamFixture(t, true)
-		s := open(r)
-		r.server.Drain()
-		s.expect("go away", "end")
-	})
+	t.Parallel()
+	r := newStreamFixture(t, true)
+	s := openWebSocket(r)
+	r.server.Drain()
+	s.expect("go away", "end")
 }

@@ -3,15 +3,14 @@
 //
 // A stream is a WebSocket whose binary messages hold whole frames. The server's first frame is
 // Ping if it accepts the stream, and GoAway if it is full, draining or cut off from its store. An
-// HTTP error would make some balancers mark the server as down. Go clients of earlier releases
-// upgrade to [Protocol] instead, and exchange the frames without a WebSocket or that first frame.
+// HTTP error would make some balancers mark the server as down.
 //
 // A stream carries the same unary calls as HTTP, one at a time, without the header
 // parsing and goroutine handoffs of an HTTP request. A frame is one byte of [Kind],
 // a four-byte big-endian length and a payload. The client sends a Header frame and
 // a Message frame. The server responds with one Message, Error or GoAway frame.
 //
-// On a WebSocket, or with [Features], the client may also send a Pair frame and two calls. The server
+// The client may also send a Pair frame and two calls. The server
 // runs them concurrently, and then responds to the second and to the first. One GoAway declines both.
 package stream
 
@@ -31,31 +30,14 @@ import (
 const (
 	// OfferHeader is set to Protocol on responses of a server that accepts streams.
 	OfferHeader = "Warifu-Stream"
+	// Protocol is the value of OfferHeader.
+	Protocol = "warifu-stream/1"
 	// Path receives the upgrade request.
 	Path = "/warifu.v1.Stream"
-	// SubprotocolHeader is set to Subprotocol beside OfferHeader, if the server accepts WebSockets.
+	// SubprotocolHeader is set to Subprotocol beside OfferHeader. Clients, also those of 0.2.0, need both.
 	SubprotocolHeader = "Warifu-Stream-Subprotocol"
-	// Subprotocol is the WebSocket subprotocol. It implies all Features.
+	// Subprotocol is the WebSocket subprotocol.
 	Subprotocol = "warifu.stream.v1"
-)
-
-// The handshake of earlier releases.
-const (
-	// Protocol is the value of the Upgrade header.
-	Protocol = "warifu-stream/1"
-	// Connection is the value of the upgrade request's Connection header. Most HTTP proxies replace
-	// the header, so the server rejects the upgrade. Calls then stay on HTTP, where the proxy can
-	// route, log and balance each one. HAProxy passes the header on.
-	Connection = "Upgrade, Warifu-Direct"
-	// ConnectionBalanced replaces Connection at a balancer that is configured for streams. The server
-	// accepts it only from a client that has Features.
-	ConnectionBalanced = "Upgrade, Warifu-Balanced"
-
-	// FeaturesHeader is Features in the upgrade request. The response has FeaturesDirect, or Features
-	// behind a balancer. Releases without the header have no features.
-	FeaturesHeader = "Warifu-Stream-Features"
-	Features       = "pair, elapsed, ping"
-	FeaturesDirect = "pair, elapsed"
 )
 
 // Carries reports whether a procedure may be called on a stream. Long polls stay on HTTP, where the
@@ -81,7 +63,7 @@ const (
 	GoAway  Kind = 4 // empty; the server has not started a call since its last response
 	Pair    Kind = 5 // empty; two calls follow
 	Ping    Kind = 6 // empty; the server is alive, and may still be running a call
-	// Elapsed precedes a response to a client with Features, while the server's store is near. It holds
+	// Elapsed precedes a response while the server's store is near. It holds
 	// the time that the server took, so the client can tell load from distance. See PutElapsed.
 	Elapsed Kind = 7
 )

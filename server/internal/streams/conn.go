@@ -19,15 +19,13 @@ const responseBytesKept = 64 << 10
 // conn is a stream: a long-lived client connection that carries one RPC after another. One
 // goroutine reads a call, runs it and writes the response.
 type conn struct {
-	cfg      *Config
-	store    *storeDistance
-	peer     string
-	features bool // the client has stream.Features
-	balanced bool
-	expired  func() bool
-	in       *bufio.Reader
-	out      bytes.Buffer
-	partner  partner
+	cfg     *Config
+	store   *storeDistance
+	peer    string
+	expired func() bool
+	in      *bufio.Reader
+	out     bytes.Buffer
+	partner partner
 	// admitBy is the read deadline until a call has passed the interceptors, and zero afterwards.
 	admitBy time.Time
 
@@ -35,18 +33,12 @@ type conn struct {
 	// for a shutdown.
 	mu struct {
 		sync.Mutex
-		socket   net.Conn // set once, before the first call is served
+		socket   net.Conn // set before the server tracks the stream
 		idle     bool
 		requests int
 		draining bool
 		closing  bool
 	}
-}
-
-func (c *conn) attach(socket net.Conn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.mu.socket, c.in, c.admitBy = socket, bufio.NewReaderSize(socket, readBufferBytes), deadlineIn(firstCallTimeout)
 }
 
 func now() time.Time { return time.Now() } //nolint:forbidigo // socket deadlines and latencies use the real clock
@@ -62,7 +54,7 @@ func (c *conn) drain(closing bool) {
 	switch {
 	case c.mu.idle:
 		_ = c.mu.socket.SetReadDeadline(now()) // wakes the idle read; fails only on a closed socket
-	case closing && c.mu.socket != nil:
+	case closing:
 		_ = c.mu.socket.SetDeadline(deadlineIn(closeTimeout)) // fails only on a closed socket
 	}
 }
@@ -115,9 +107,7 @@ func (c *conn) write(b []byte) error {
 
 func (c *conn) serve(ctx context.Context) {
 	defer c.partner.stop()
-	if c.balanced {
-		defer c.startPings()()
-	}
+	defer c.startPings()()
 	for c.setIdle(true) {
 		if _, err := c.in.Peek(1); err != nil || !c.setIdle(false) {
 			break
@@ -200,7 +190,7 @@ func (c *conn) serveRequest(ctx context.Context) bool {
 		ok = c.partner.wait(func() { err, start = c.write(c.out.Bytes()[start:]), c.out.Len() }) && ok
 		c.out.Write(first.out.Bytes())
 	}
-	if ended := now(); ok && c.store.observe(last.committed, began, ended) && c.features && start == stream.ElapsedBytes {
+	if ended := now(); ok && c.store.observe(last.committed, began, ended) && start == stream.ElapsedBytes {
 		stream.PutElapsed(c.out.Bytes()[:start], ended.Sub(began))
 		start = 0
 	}

@@ -3,9 +3,9 @@
 // arrives over HTTP. The upgrade request grants nothing, so a stream itself has no identity and no
 // privileges.
 //
-// Any WebSocket may have passed a balancer, and a balancer marks the older upgrades that it passes. The
-// server ends such a stream at its connection age, when it drains and when its circuit breaker opens, and
-// the client gets a new one from the balancer. That applies even if max_connection_age is 0.
+// Any stream may have passed a balancer. The server therefore ends it at its connection age, when it
+// drains and when its circuit breaker opens, and the client gets a new one from the balancer. That
+// applies even if max_connection_age is 0.
 package streams
 
 import (
@@ -41,7 +41,7 @@ type Config struct {
 	CallTimeout     time.Duration
 	// StartLifetime is called for each new stream. Its result reports whether the stream is too old
 	// for another call.
-	StartLifetime func(balanced bool) (expired func() bool)
+	StartLifetime func() (expired func() bool)
 }
 
 // Server accepts and tracks streams, which http.Server forgets once they are upgraded.

@@ -13,7 +13,7 @@ import (
 // The server has room for one more stream. The first socket gets a Ping frame, and the second GoAway.
 func TestFullServerDeclinesAWebSocket(t *testing.T) {
 	t.Parallel()
-	s := New(Config{CallTimeout: idleTimeout, StartLifetime: func(bool) func() bool { return func() bool { return false } }})
+	s := New(Config{CallTimeout: idleTimeout, StartLifetime: func() func() bool { return func() bool { return false } }})
 	for range streamsMax - 1 {
 		s.mu.open[&conn{}] = struct{}{}
 	}
