@@ -28,8 +28,7 @@ const (
 	clockStepMax = time.Minute
 )
 
-// ledgerID returns the ID of a tenant's ledger row. It differs from JobID, the row in which servers
-// of earlier releases store usage, so those servers do not overwrite the ledger.
+// ledgerID returns the ID of a tenant's ledger row.
 func ledgerID(tenant claim.TenantID) registry.ID { return deriveID("ledger", tenant) }
 
 type ledger struct {

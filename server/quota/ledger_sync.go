@@ -131,7 +131,7 @@ func (c *Census) merge(ctx context.Context, tenants []claim.TenantID) error {
 func (c *Census) read(ctx context.Context, tenant claim.TenantID) (*row, error) {
 	began := c.cfg.Quotas.monotonic()
 	job := registry.Job{ID: ledgerID(tenant), Tenant: tenant, Kind: JobKind, State: ledgerState}
-	err := c.jobs(ctx, registry.Of(tenant), ledgerState, func(j *registry.Job) {
+	err := c.jobs(ctx, registry.Of(tenant), func(j *registry.Job) {
 		if j.ID == job.ID {
 			job = *j
 		}
@@ -192,7 +192,7 @@ func (c *Census) load(ctx context.Context) error {
 	}
 	var obsolete []registry.Write[registry.Job]
 	began := c.cfg.Quotas.monotonic()
-	err := c.jobs(ctx, registry.Platform(), ledgerState, func(j *registry.Job) {
+	err := c.jobs(ctx, registry.Platform(), func(j *registry.Job) {
 		switch {
 		case j.ID != ledgerID(j.Tenant):
 		case known[j.Tenant]:
@@ -201,13 +201,6 @@ func (c *Census) load(ctx context.Context) error {
 			obsolete = append(obsolete, registry.Delete(*j))
 		}
 	})
-	if legacy := claim.Time(c.legacy.Load()); err == nil && legacy != 0 && legacy.Add(obsoleteAfter) <= c.now() {
-		err = c.jobs(ctx, registry.Platform(), registry.JobRunning, func(j *registry.Job) {
-			if j.ID == JobID(j.Tenant) {
-				obsolete = append(obsolete, registry.Delete(*j))
-			}
-		})
-	}
 	if len(obsolete) > 0 {
 		c.remove(ctx, "the rows are no longer used", obsolete[:min(len(obsolete), registry.ChangeRowsMax)]...)
 	}
@@ -223,17 +216,15 @@ func (c *Census) remove(ctx context.Context, reason string, rows ...registry.Wri
 	}
 }
 
-// obsoleteAfter is the age at which an unused row is deleted. Such a row is an unknown tenant's
-// ledger, or holds usage in the format of an earlier release.
+// obsoleteAfter is the age at which an unknown tenant's ledger is deleted.
 const obsoleteAfter = 24 * time.Hour
 
-// jobs visits the registry job rows that store usage. The state selects their format: ledgerState
-// for ledgers, and another state for the rows of an earlier release.
-func (c *Census) jobs(ctx context.Context, scope registry.Scope, state registry.JobState, each func(*registry.Job)) error {
+// jobs visits the registry job rows that store ledgers.
+func (c *Census) jobs(ctx context.Context, scope registry.Scope, each func(*registry.Job)) error {
 	read := func(ctx context.Context, q registry.JobQuery) (registry.JobPage, error) {
 		return callWithTimeout(ctx, c.cfg.Registry.Jobs, q)
 	}
-	err := joblist.Pages(ctx, read, registry.JobQuery{Scope: scope, States: []registry.JobState{state}}, jobPagesMax, func(page *registry.JobPage) {
+	err := joblist.Pages(ctx, read, registry.JobQuery{Scope: scope, States: []registry.JobState{ledgerState}}, jobPagesMax, func(page *registry.JobPage) {
 		for i := range page.Jobs {
 			if page.Jobs[i].Kind == JobKind {
 				each(&page.Jobs[i])

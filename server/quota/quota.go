@@ -22,8 +22,7 @@
 // Keys and bytes are counted per consumer and expiry time, so expired records stop counting without
 // a sweep. Each server collects its own changes and merges them into the tenant's ledger, a
 // registry row, every few seconds. A slow recount of the records, the audit, corrects the errors
-// caused by crashes, resent requests, postponed expiries, operator actions and servers of an
-// earlier release.
+// caused by crashes, resent requests, postponed expiries and operator actions.
 //
 // Live leases and claims in doubt are read from the store's index of unfinished claims. Between two
 // reads, a server adds the changes that it has seen itself.

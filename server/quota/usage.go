@@ -191,9 +191,6 @@ func largest(lines map[string]Counts) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == others })
 }
 
-// JobID is the ID of the row in which servers of earlier releases keep a tenant's Report.
-func JobID(tenant claim.TenantID) registry.ID { return deriveID("usage", tenant) }
-
 func deriveID(cause string, tenant claim.TenantID) registry.ID {
 	sum := sha256.Sum256(fmt.Appendf(nil, "warifu/quota/%s/%d", cause, tenant))
 	return registry.ID(sum[:16])

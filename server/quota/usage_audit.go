@@ -35,9 +35,6 @@ const (
 	commitDelay = 200 * time.Millisecond
 	// auditConsumersMax limits the consumers that an audit counts separately in memory.
 	auditConsumersMax = 10 * ConsumersMax
-	// Servers of earlier releases do not update ledgers, but store a full recount every
-	// IntervalDefault. They are assumed to have stopped once no recount appears for legacyQuiet.
-	legacyQuiet = 3 * IntervalDefault
 )
 
 // priority is the urgency of a tenant's next audit.
@@ -48,15 +45,6 @@ const (
 	routine
 	urgent // the counters are known to be wrong
 )
-
-// wrongUntil returns the time up to which a ledger is known to have missed changes. legacySeenAt is
-// when a server of an earlier release was last active, or 0.
-func (l *ledger) wrongUntil(legacySeenAt, now claim.Time) claim.Time {
-	if stopped := legacySeenAt.Add(legacyQuiet); legacySeenAt != 0 && stopped <= now {
-		return max(l.Recount, stopped)
-	}
-	return l.Recount
-}
 
 // auditor runs the audits, on the server that holds a registry lease. The lease only avoids
 // duplicate work: two auditors would not double-count, because auditor.save stores each range of
@@ -107,10 +95,10 @@ func (a *auditor) sleepUntilNewTenant(ctx context.Context, d time.Duration) erro
 }
 
 func (a *auditor) priority(l *ledger) priority {
-	switch now := a.now(); {
-	case l.Audited <= l.wrongUntil(claim.Time(a.legacy.Load()), now): // also true if never audited
+	switch {
+	case l.Audited <= l.Recount: // also true if never audited
 		return urgent
-	case l.Audit != nil, l.Audited.Add(a.cfg.Interval) <= now:
+	case l.Audit != nil, l.Audited.Add(a.cfg.Interval) <= a.now():
 		return routine
 	}
 	return notDue
@@ -208,11 +196,10 @@ func (a *auditor) auditTenant(ctx context.Context, tenant claim.TenantID, minCut
 		if r, err = a.read(ctx, tenant); err != nil || a.priority(&r.ledger) == notDue {
 			return err
 		}
-		wrong := r.wrongUntil(claim.Time(a.legacy.Load()), a.now())
-		if r.Audit != nil && r.Audit.Cutoff > wrong {
+		if r.Audit != nil && r.Audit.Cutoff > r.Recount {
 			return nil
 		}
-		r.beginAudit(max(minCutoff, wrong), a.now())
+		r.beginAudit(max(minCutoff, r.Recount), a.now())
 		return a.write(ctx, r)
 	})
 	if err != nil || r.Audit == nil {

@@ -113,44 +113,6 @@ func TestInvalidLedgerIsReplacedByANewAudit(t *testing.T) {
 	}
 }
 
-// A server of the previous release keeps its own lease and reports, and does not update
-// the ledger. An audit must count its claims soon after it stops.
-func TestClaimsOfAnOldReleaseAreCountedAfterItStops(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newCluster(t, 1)
-		w.putJob(registry.Job{ID: JobID(1), Tenant: 1, Kind: JobKind, State: registry.JobRunning, Params: json.RawMessage(`{"total":{"keys":9}}`)})
-		cfg := CensusConfig{Tenants: w.tenants, Owner: "new", Registry: w, Store: w, Interval: 1000 * time.Hour}
-		a := w.startWithConfig(cfg)
-		// Act as the old server: renew its lease, mark a recount, and store a claim without counting it.
-		for i := range 5 {
-			l, held, err := w.Lease(t.Context(), LeaseName, "old", leaseTTL)
-			if err != nil || !held {
-				t.Fatalf("the old server's Lease = %v, %v, want it held", held, err)
-			}
-			if _, err := w.SaveCursor(t.Context(), LeaseName, l.Fence, fmt.Appendf(nil, `{"began_us":%d}`, claim.FromTime(time.Now()))); err != nil {
-				t.Fatal(err)
-			}
-			w.insertRecords(1, fmt.Sprint("old", i), 1)
-			time.Sleep(IntervalDefault)
-		}
-		if old := w.jobs(registry.JobRunning)[1]; old.Version != 1 || a.Stats().Tenants != 1 {
-			t.Errorf("during the upgrade: old report = %+v, stats = %+v; want it untouched and 1 audit", old, a.Stats())
-		}
-		time.Sleep(2 * legacyQuiet)
-		if u := a.usage(); u.Keys != 5 || a.Stats().Tenants != 2 {
-			t.Errorf("after the upgrade: usage = %+v, stats = %+v; want 5 keys and 2 audits", u, a.Stats())
-		}
-		a.stop()
-		time.Sleep(obsoleteAfter)
-		w.startWithConfig(cfg)
-		synctest.Wait()
-		if left := w.jobs(registry.JobRunning); len(left) != 0 {
-			t.Errorf("a day later: old reports = %+v, want them deleted", left)
-		}
-	})
-}
-
 // The registry refuses to overwrite a corrupt row, so the audit must delete it first.
 func TestCorruptLedgerRowIsReplacedByANewAudit(t *testing.T) {
 	t.Parallel()

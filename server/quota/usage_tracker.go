@@ -3,7 +3,6 @@ package quota
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,10 +21,6 @@ import (
 // Census tracks usage for quotas. Each server periodically merges its usage changes into a tenant's
 // ledger, a registry row of shared counters. An audit corrects a ledger by recounting the tenant's
 // records in steps. An audit is urgent if the ledger is known to be wrong, and routine otherwise.
-
-// LeaseName is the registry lease that servers of earlier releases hold while they recount all
-// records. Census only reads it, to learn when the last such server has stopped.
-const LeaseName = "census"
 
 // Defaults of CensusConfig.
 const (
@@ -93,7 +88,6 @@ type Census struct {
 	writer  uint32 // identifies this process in ledgers
 	stats   struct{ rounds, tenants, steps, failures, findings atomic.Int64 }
 	started atomic.Bool
-	legacy  atomic.Int64 // store time at which a server of an earlier release was last active
 
 	raised map[registry.ID]bool // findings raised this month; only syncLoop uses raised and month
 	month  string
@@ -196,8 +190,7 @@ func (c *Census) jitter(d time.Duration) time.Duration {
 // now estimates the store's clock.
 func (c *Census) now() claim.Time { return c.cfg.Quotas.storeTime(c.cfg.Quotas.monotonic()) }
 
-// readClock updates the estimate of store time, and the time at which a server of an earlier
-// release was last active.
+// readClock updates the estimate of store time.
 func (c *Census) readClock(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -206,16 +199,6 @@ func (c *Census) readClock(ctx context.Context) error {
 		return fmt.Errorf("read leases: %w", err)
 	}
 	c.cfg.Quotas.epoch.Store(int64(all.Now.Add(-c.cfg.Quotas.monotonic())))
-	for _, l := range all.Leases {
-		if l.Name != LeaseName {
-			continue
-		}
-		var round struct {
-			Began claim.Time `json:"began_us"`
-		}
-		_ = json.Unmarshal(l.Cursor, &round) // empty during the old server's first recount
-		c.legacy.Store(int64(max(l.Until, round.Began)))
-	}
 	return nil
 }
 
