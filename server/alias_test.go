@@ -129,13 +129,12 @@ func TestUnsafeRenamesAreRefused(t *testing.T) {
 	mustFailWith(t, r.rename("undeclared", "old"), warifuv1.Reason_REASON_ALREADY_EXISTS)
 	mustFailWith(t, r.rename("old", "old"), warifuv1.Reason_REASON_INVALID_FIELD)
 
-	// These heartbeats are from older servers. One does not know aliases, and a rename cannot wait for the other's claims.
-	for _, features := range []presence.Feature{0, presence.Current() &^ presence.RenameLocks} {
-		if err := r.registryStore.PutNote(ctx, "server/released", fmt.Appendf(nil, `{"name":"released","features":%d}`, features), presence.ForgottenAfter); err != nil {
-			t.Fatal(err)
-		}
-		mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
+	// A rename cannot wait for the claims of a 0.2.0 server.
+	heartbeat := fmt.Appendf(nil, `{"name":"released","features":%d}`, presence.Current()&^presence.RenameLocks)
+	if err := r.registryStore.PutNote(ctx, "server/released", heartbeat, presence.ForgottenAfter); err != nil {
+		t.Fatal(err)
 	}
+	mustFailWith(t, r.rename("old", "new"), warifuv1.Reason_REASON_PRECONDITION)
 	if err := r.registryStore.DropNote(ctx, "server/released"); err != nil {
 		t.Fatal(err)
 	}

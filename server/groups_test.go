@@ -158,21 +158,3 @@ func TestBindingChangesApplyOnce(t *testing.T) {
 	_, err = in.putBinding("platform", "acme", "one more", 0, "read")
 	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
 }
-
-func TestOlderServerBlocksNewBindingsButNotNarrowing(t *testing.T) {
-	t.Parallel()
-	in := newInstallation(t)
-	in.createTenant("acme", nil)
-	b := in.bindGroup("acme", "devs", "read", "resolve")
-	in.addOlderServer()
-	_, err := in.putBinding("platform", "acme", "new", 0, "read")
-	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	if b, err = in.putBinding("platform", "acme", "devs", b.GetVersion(), "read"); err != nil {
-		t.Fatalf("narrowing: %v", err)
-	}
-	_, err = in.groups("platform").DeleteGroupBinding(t.Context(), &warifuv1.DeleteGroupBindingRequest{Tenant: "acme", Group: "devs", Change: changeAtVersion(b.GetVersion())})
-	if err != nil {
-		t.Fatal(err)
-	}
-	in.wantBindings("")
-}

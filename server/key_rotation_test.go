@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 	"uuid"
@@ -91,7 +90,7 @@ func TestRotationKeepsTheLifetime(t *testing.T) {
 	}
 }
 
-// Earlier releases record no lifetime, and their rotation passes the expiry on to the new key.
+// A key stored before 0.2.0 may have no lifetime, and its rotation passed the expiry on to the new key.
 func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 	t.Parallel()
 	for _, lifetime := range []time.Duration{90 * keyDay, 0} {
@@ -106,7 +105,7 @@ func TestRotationRecoversAnOldKeysLifetimeFromTheAuditLog(t *testing.T) {
 		in.putKeys(registry.AuditEntry{Tenant: id, Action: "key.create", Target: first.ID, After: []byte(protojson.Format(audited))}, first)
 		audited.CreatedAt = timestamppb.New(in.clock.Now())
 
-		// Rotate the key as an earlier release would.
+		// Rotate the key in that way.
 		in.clock.Advance(80 * keyDay)
 		second := first
 		second.ID, first.Version, first.Expires = "second", 1, claim.FromTime(in.clock.Now().Add(keyDay))
@@ -215,39 +214,4 @@ func TestNewKeyWorksAtOnceOnAnotherServer(t *testing.T) {
 	running.Wait()
 	_, err = in.client("wrong").Claim(t.Context(), claimRequest("e", attemptA))
 	mustFailWith(t, err, warifuv1.Reason_REASON_STORE_UNAVAILABLE)
-}
-
-// addOlderServer adds the heartbeat of a server that reports no features.
-func (in *installation) addOlderServer() {
-	in.t.Helper()
-	if err := in.registryStore.PutNote(in.t.Context(), "server/old", []byte(`{"name":"old","version":"v0"}`), time.Minute); err != nil {
-		in.t.Fatal(err)
-	}
-}
-
-// An older server learns of a key only at its next periodic reload, so a call that creates
-// a key waits that long before it returns.
-func TestNewKeyWaitsForEarlierReleases(t *testing.T) {
-	t.Parallel()
-	var waits atomic.Int64
-	in := newInstallation(t, func(c *server.Config) {
-		// Block the background jobs, and count the long pauses of API calls.
-		c.Platform.Pause = func(ctx context.Context, d time.Duration) error {
-			if interceptor.CallFrom(ctx) == nil {
-				<-ctx.Done()
-			} else if d > tenant.IntervalDefault {
-				waits.Add(1)
-			}
-			return ctx.Err()
-		}
-	})
-	in.createTenant("acme", map[string][]string{"acme": {"claim"}})
-	id, _, _ := tenant.ParseKey(in.keys["acme"])
-	if in.rotate(id, 0); waits.Load() != 0 {
-		t.Error("a call waited although every server is current")
-	}
-	in.addOlderServer()
-	if in.rotate(id, 0); waits.Load() != 1 {
-		t.Errorf("%d waits, want 1", waits.Load())
-	}
 }

@@ -117,16 +117,10 @@ func TestWebhookCanBeCreatedRotatedAndDeletedWithoutLeakingSecrets(t *testing.T)
 	}
 	create := &warifuv1.PutWebhookRequest{Url: receiver.URL + "/hidden-path", Change: &warifuv1.Change{Reason: "r", ChangeId: uuid.New().String()}}
 
-	// An older server, which does not know webhooks, blocks the first one.
-	orPanic(0, in.registryStore.PutNote(ctx, "server/old", []byte(`{"name":"old"}`), time.Minute))
-	_, err := api.PutWebhook(ctx, create)
-	mustFailWith(t, err, warifuv1.Reason_REASON_PRECONDITION)
-	orPanic(0, in.registryStore.DropNote(ctx, "server/old"))
-
 	created := orPanic(api.PutWebhook(ctx, create))
 	reads := fmt.Sprint(orPanic(api.PutWebhook(ctx, create)))
 	wantSignatures(1)
-	_, err = api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: changeAtVersion(0)})
+	_, err := api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: receiver.URL, Change: changeAtVersion(0)})
 	mustFailWith(t, err, warifuv1.Reason_REASON_CONFLICT)
 
 	rotated := orPanic(api.PutWebhook(ctx, &warifuv1.PutWebhookRequest{Url: create.GetUrl(), RotateSecret: true, Change: changeAtVersion(created.GetWebhook().GetVersion())}))

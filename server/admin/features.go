@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/server/presence"
 )
 
-// requireFeature refuses a change that a running server of an earlier release would misread.
+// requireFeature refuses a change that a running server does not support.
 func (a *Admin) requireFeature(ctx context.Context, feature presence.Feature) error {
 	err := a.checkFeature(ctx, feature)
 	if _, ok := errors.AsType[*presence.UnsupportedError](err); ok {

@@ -12,7 +12,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -69,10 +68,7 @@ func (s *groupService) PutGroupBinding(ctx context.Context, m *warifuv1.PutGroup
 		if err := checkMayGrant(actor.call.Principal, old == nil, scopes&^had); err != nil {
 			return nil, err
 		}
-		if err := actor.checkCanCreate(others, registry.GroupBindingsMax, "group bindings"); err != nil || had.Has(scopes) {
-			return next, err // access can always be narrowed
-		}
-		return next, s.requireFeature(ctx, presence.GroupBindings)
+		return next, actor.checkCanCreate(others, registry.GroupBindingsMax, "group bindings")
 	})
 	return &warifuv1.PutGroupBindingResponse{Binding: bindingMessage(b), Warnings: warnings}, err
 }

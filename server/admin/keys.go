@@ -11,7 +11,6 @@ import (
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -21,8 +20,6 @@ const (
 	// The overlap is how long the old key stays valid after a rotation.
 	overlapDefault = 24 * time.Hour
 	overlapMax     = 90 * 24 * time.Hour
-	// pollWait covers one poll of the registry by another server.
-	pollWait = tenant.IntervalDefault * 3 / 2
 )
 
 var (
@@ -95,13 +92,6 @@ func (a *Admin) afterNewKey(ctx context.Context, actor *caller) {
 	}
 	if err := a.pruneKeys(ctx, actor); err != nil && !errors.Is(err, registry.ErrConflict) {
 		a.cfg.Logger.WarnContext(ctx, "cannot delete old revoked and expired keys; the next new key retries", "error", err)
-	}
-	if a.cfg.Presence == nil {
-		return
-	}
-	// Releases without group bindings also reject a new key until their next poll.
-	if _, old := errors.AsType[*presence.UnsupportedError](a.cfg.Presence.Require(ctx, presence.GroupBindings)); old {
-		_ = a.cfg.Pause(ctx, pollWait)
 	}
 }
 

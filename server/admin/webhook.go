@@ -13,7 +13,6 @@ import (
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -83,9 +82,6 @@ func (s *webhookService) PutWebhook(ctx context.Context, m *warifuv1.PutWebhookR
 		return &warifuv1.PutWebhookResponse{Webhook: s.webhookMessage(old)}, nil
 	}
 	if err := cmp.Or(actor.checkCanCreate(0, 1, "webhooks"), old.usable()); err != nil {
-		return nil, err
-	}
-	if err := s.requireFeature(ctx, presence.TenantWebhooks); err != nil {
 		return nil, err
 	}
 	next, secret := nextWebhook(old.Webhook, actor.tenant.Version+1, m, s.cfg.Clock())

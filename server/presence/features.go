@@ -8,11 +8,12 @@ import (
 	"github.com/warifu/warifu/retention/window"
 )
 
-// Feature is a set of features whose data servers of earlier releases would misread. The
-// values appear in heartbeats, so they must not change.
+// Feature is a set of features that a server supports. The values appear in heartbeats, so they must
+// not change.
 type Feature uint64
 
-// The features that the API refuses while any server lacks them.
+// The features. Every supported server has ConsumerAliases, GroupBindings, TenantWebhooks and
+// ClaimFileEncodings, but a 0.2.0 server refuses to use one that any heartbeat lacks.
 const (
 	ConsumerAliases Feature = 1 << iota
 	GroupBindings
@@ -20,13 +21,8 @@ const (
 	// EncryptedWebhooks is reported only by a server that has a key-encryption key.
 	EncryptedWebhooks
 	ClaimFileEncodings
-	// RenameLocks implies ConsumerAliases. The server's inserts take the lock for which a rename waits.
+	// RenameLocks means that the server's inserts take the lock for which a rename waits. 0.2.0 lacks it.
 	RenameLocks
-
-	// Supported is what version 0.1.0 supports.
-	//
-	// Deprecated: Use Current.
-	Supported = ConsumerAliases | GroupBindings | TenantWebhooks
 )
 
 // Current returns what this release supports. It is no constant, because its value grows.
@@ -35,10 +31,8 @@ func Current() Feature {
 }
 
 var featureNames = map[Feature]string{
-	ConsumerAliases: "consumer aliases", GroupBindings: "group bindings", TenantWebhooks: "tenant webhooks",
-	ClaimFileEncodings: "claim files with a declared encoding",
-	RenameLocks:        "consumer aliases that are added while claims run",
-	EncryptedWebhooks:  "encrypted webhooks, which need seal_key_files",
+	RenameLocks:       "consumer aliases that are added while claims run",
+	EncryptedWebhooks: "encrypted webhooks, which need seal_key_files",
 }
 
 // UnsupportedError names a server that lacks a feature.

@@ -46,9 +46,9 @@ type Report struct {
 	// ClaimsPerSecond and P99Seconds cover the latest sampling interval of package overview.
 	ClaimsPerSecond float64 `json:"claims_per_second"`
 	P99Seconds      float64 `json:"p99_seconds"`
-	// NoJournal is true if the server cannot fail open. Earlier releases do not report it.
+	// NoJournal is true if the server cannot fail open.
 	NoJournal bool `json:"no_journal,omitempty"`
-	// Features is what the server supports. Earlier releases report none.
+	// Features is what the server supports.
 	Features Feature `json:"features,omitempty"`
 }
 
