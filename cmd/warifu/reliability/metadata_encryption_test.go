@@ -116,7 +116,7 @@ func TestEmbeddedStoreEncryptsMetadataInItsFilesAndCopies(t *testing.T) {
 
 func TestUpgradeEncryptsMetadataAndReplaysNoPartialResult(t *testing.T) {
 	t.Parallel()
-	forEachVersion(t, sinceAliases, checkMetadataBesideRelease)
+	forEachVersion(t, onlyLatestRelease, checkMetadataBesideRelease)
 }
 
 func checkMetadataBesideRelease(t *testing.T, old *version) { //nolint:thelper // a subtest

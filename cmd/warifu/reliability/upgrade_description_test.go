@@ -14,9 +14,9 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// A claim can have a description, such as the operation that it guards. A released server shares a
-// database with the current one. They grant one event in turn, and each must show every attempt in the
-// event's history.
+// A claim can have a description, such as the operation that it guards. An earlier version grants an
+// event first. The current one and the latest release then grant it in turn, and each must show every
+// attempt in the event's history.
 func TestUpgradeKeepsTheHistoryOfDescribedClaims(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, sinceProxy, checkDescribedClaimHistory)
@@ -25,12 +25,10 @@ func TestUpgradeKeepsTheHistoryOfDescribedClaims(t *testing.T) {
 func checkDescribedClaimHistory(t *testing.T, release *version) { //nolint:thelper // a subtest
 	u := newUpgrade(t, release)
 	current, old := u.replicas[0], u.replicas[1]
-	u.migrate(currentProgram)
-	u.replace(current, currentProgram)
 
 	event := warifu.Event{Consumer: regrantConsumer, ID: "e", Description: warifu.Description{Operation: "POST /pay", Reference: strings.Repeat("k", 256)}}
 	traceID := trace.TraceID{0: 1, 15: 2}
-	for n, granting := range []*replica{current, old, current} {
+	for n, granting := range []*replica{old, current, old, current} {
 		c, err := granting.sdk.Claim(t.Context(), event, warifu.WithTraceID(traceID))
 		if err != nil || c.Decision != warifu.Granted {
 			t.Fatalf("claim %d = %v, %v; want a grant", n, c.Decision, err)
@@ -40,12 +38,20 @@ func checkDescribedClaimHistory(t *testing.T, release *version) { //nolint:thelp
 		}); err != nil {
 			t.Fatal(err)
 		}
+		if n == 0 {
+			u.migrate(currentProgram)
+			u.replace(current, currentProgram)
+			if !release.runsBeside() {
+				u.replace(old, currentProgram)
+			}
+		}
 		for _, r := range u.replicas {
 			if h := r.explain(event.ID); h.GetPartial() || len(h.GetEntries()) != n+1 || h.GetEntries()[n].GetAttempt().GetCaller().GetTraceId() != traceID.String() {
 				t.Errorf("after claim %d, %s shows %v; want a complete history with an entry and trace ID per claim", n, r.name, h)
 			}
 		}
-		if rec := current.explain(event.ID).GetRecord(); granting == current && rec.GetReference() != event.Description.Reference {
+		described := n > 0 || release.commit != schema6Commit // that commit stored no descriptions
+		if rec := current.explain(event.ID).GetRecord(); described && rec.GetReference() != event.Description.Reference {
 			t.Errorf("after claim %d, the record is %v; want it to have the description's reference", n, rec)
 		}
 	}

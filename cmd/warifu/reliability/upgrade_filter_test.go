@@ -24,6 +24,9 @@ func TestUpgradeFilterCoversTheWritesOfARelease(t *testing.T) {
 			if records <= stored {
 				t.Fatalf("the store has %d records after the release ran, want more than %d", records, stored)
 			}
+			if !old.runsBeside() {
+				return
+			}
 			stored = records + 1 // reclaimAll has added one
 			inst.servers[0] = inst.hosts[0].start()
 		}

@@ -21,7 +21,7 @@ import (
 // both versions. Each CLI must see the other's changes, and every server must apply them.
 func TestUpgradeKeepsAdminChangesCompatibleAcrossVersions(t *testing.T) {
 	t.Parallel()
-	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, onlyLatestRelease, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		database := newEmptyDatabase(t)
 		database.migrate(old.program)
 		inst := newUpgradeFixture(t, newInstallation(t, database.url, upgradeServers), old)
@@ -37,10 +37,25 @@ func TestUpgradeKeepsAdminChangesCompatibleAcrossVersions(t *testing.T) {
 	})
 }
 
+// The keys, policies, audit log and encrypted results of every schema must survive its migration.
+func TestUpgradeMigratesTheDatabaseOfEverySchema(t *testing.T) {
+	t.Parallel()
+	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+		database := newEmptyDatabase(t)
+		database.migrate(old.program)
+		inst := newUpgradeFixture(t, newInstallation(t, database.url, 1), old)
+		inst.exercise(old.program)
+		inst.servers[0].mustStop()
+		database.migrate(currentProgram)
+		inst.hosts[0].program = currentProgram
+		inst.servers[0] = inst.hosts[0].start()
+		inst.exercise(currentProgram)
+	})
+}
+
 // upgradeFixture is an installation whose servers can run different versions.
 type upgradeFixture struct {
 	*installation
-	old          *version
 	servers      []*process
 	adminKeyFile string // the file with the platform admin key
 	round        int
@@ -53,7 +68,7 @@ type onceRun struct{ event, printed string }
 
 func newUpgradeFixture(t *testing.T, s *installation, old *version) *upgradeFixture {
 	t.Helper()
-	inst := &upgradeFixture{installation: s, old: old, adminKeyFile: filepath.Join(s.home, "ops.key")}
+	inst := &upgradeFixture{installation: s, adminKeyFile: filepath.Join(s.home, "ops.key")}
 	storeFlags := []string{"--data", s.hosts[0].dataDir()}
 	if s.store != "" {
 		storeFlags = []string{"--store", s.store}
@@ -112,10 +127,7 @@ func (inst *upgradeFixture) cli(program string, p *process, keyFile string) term
 func (inst *upgradeFixture) exercise(programs ...string) {
 	inst.t.Helper()
 	for i, own := range programs {
-		other := inst.old.program
-		if own == other && len(programs) > 1 {
-			other = currentProgram
-		}
+		other := programs[(i+1)%len(programs)]
 		server := inst.servers[(inst.round+i)%len(inst.servers)]
 		inst.changeAndVerify(inst.cli(own, server, inst.adminKeyFile), inst.cli(other, server, inst.adminKeyFile))
 		inst.round++

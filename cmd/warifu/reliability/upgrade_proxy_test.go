@@ -17,9 +17,9 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 )
 
-// `warifu proxy` stores an HTTP response under its idempotency key. Each version must replay the
-// other's responses, also after the server's upgrade. The app numbers its runs, so a request
-// that reaches it again gets a different response.
+// `warifu proxy` stores an HTTP response under its idempotency key. The current version must replay
+// every stored response, and the latest release those of the current version. The app numbers its
+// runs, so a request that reaches it again gets a different response.
 func TestUpgradeKeepsProxyResponsesReplayable(t *testing.T) {
 	t.Parallel()
 	forEachVersion(t, sinceProxy, checkProxyReplays)
@@ -45,17 +45,17 @@ func checkProxyReplays(t *testing.T, old *version) { //nolint:thelper // a subte
 	h := newHost(t)
 	h.program = old.program
 	server := h.start()
-	released, current := startProxy(server, old.program, app.URL, routes), startProxy(server, currentProgram, app.URL, routes)
-	want := postToProxy(released, "old")
-	mustEqual(t, postToProxy(current, "old"), want)
-	fromCurrent := postToProxy(current, "new")
-	mustEqual(t, postToProxy(released, "new"), fromCurrent)
+	want := postToProxy(startProxy(server, old.program, app.URL, routes), "old")
 
 	server.Kill()
 	h.program = currentProgram
 	server = h.start()
 	for _, file := range []string{routes, routes + changedRoute} {
 		mustEqual(t, postToProxy(startProxy(server, currentProgram, app.URL, file), "old"), want)
+	}
+	if old.runsBeside() {
+		want = postToProxy(startProxy(server, currentProgram, app.URL, routes), "new")
+		mustEqual(t, postToProxy(startProxy(server, old.program, app.URL, routes), "new"), want)
 	}
 }
 

@@ -38,7 +38,9 @@ func checkSDKUpgrade(t *testing.T, old *version, apps appBuilds) { //nolint:thel
 			h.program = currentProgram
 			server = h.start()
 			mustEqual(t, runApp(t, apps.current, "deliver", "new", server.url, h.key), want)
-			mustEqual(t, runApp(t, apps.released, "deliver", "new", server.url, h.key), want)
+			if old.runsBeside() {
+				mustEqual(t, runApp(t, apps.released, "deliver", "new", server.url, h.key), want)
+			}
 		})
 	}
 	for driver, source := range map[string]string{"sqlite": filepath.Join(t.TempDir(), "app.db"), "pgx": database.url} {

@@ -23,13 +23,13 @@ const (
 	exitSchema = 6
 )
 
-// Two servers of an earlier version share a PostgreSQL under load. The test migrates the schema,
+// Two servers of the latest release share a PostgreSQL under load. The test migrates the schema,
 // replaces the servers one by one, and rolls them back on the new schema. The random clients avoid
 // a server once its /readyz fails. The SDK workers keep using it. Both must see only what a single
 // server could have responded.
 func TestRollingUpgradeAndRollbackStayLinearizable(t *testing.T) {
 	t.Parallel()
-	forEachVersion(t, earlierVersions, func(t *testing.T, old *version) { //nolint:thelper // a subtest
+	forEachVersion(t, onlyLatestRelease, func(t *testing.T, old *version) { //nolint:thelper // a subtest
 		u := newUpgrade(t, old)
 		workers := startWorkerPool(t, forkRandom(u.clients.rng), u.replicas)
 		defer workers.drain()

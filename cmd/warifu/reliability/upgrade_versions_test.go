@@ -18,32 +18,34 @@ const upgradeTests = "WARIFU_UPGRADE"
 
 const repositoryRoot = "../../.."
 
-// Earlier commits whose data must open. Commits are in order of age.
+// Commits whose data must open, in order of age. Only the latest release also runs beside the working tree.
 const (
 	schema3Commit = "68fd467" // predates backups
 	firstRelease  = "080d1e5"
 	schema5Commit = "fdc1aa1"
 	schema6Commit = "bcf586f"
 	schema7Commit = "f092f76f" // predates aliases, group bindings and team webhooks
-	release010    = "f9059ba2" // 0.1.0, which predates WebSockets and encrypted webhooks
+	release010    = "f9059ba2" // 0.1.0, which predates encrypted webhooks
 	latestRelease = "released" // the commit in deploy/release/released
 	workingTree   = "current"
 )
 
 var (
+	onlyLatestRelease      = []string{latestRelease}
 	sinceEncryptedWebhooks = []string{latestRelease}
 	sinceAliases           = append([]string{release010}, sinceEncryptedWebhooks...)
-	sinceProxy             = append([]string{schema6Commit, schema7Commit}, sinceAliases...) // also since claims have descriptions
+	sinceProxy             = append([]string{schema6Commit, schema7Commit}, sinceAliases...) // also since claims have a history
 	sinceFirstRelease      = append([]string{firstRelease, schema5Commit}, sinceProxy...)
 	earlierVersions        = append([]string{schema3Commit}, sinceFirstRelease...)
-	// beforeFormat3 cannot read the current format of the embedded store.
-	beforeFormat3 = []string{schema3Commit, firstRelease, schema5Commit}
 )
 
 // version is an earlier commit: its source tree and its binary.
 type version struct{ commit, dir, program string }
 
 var currentVersion = &version{commit: workingTree, dir: repositoryRoot}
+
+// runsBeside reports whether v may run beside the working tree, or after it.
+func (v *version) runsBeside() bool { return v.commit == latestRelease }
 
 // builds maps a commit to the function that builds it once.
 var builds sync.Map

@@ -306,34 +306,3 @@ func TestUpgradeDecryptsTheWebhooksOfARelease(t *testing.T) {
 		}
 	})
 }
-
-func TestUpgradeEncryptsWebhooksAfterTheLastEarlierServer(t *testing.T) {
-	t.Parallel()
-	old := mustBuild(t, release010)
-	db := newEmptyDatabase(t)
-	db.migrate(currentProgram)
-	hook := newWebhookFixture(newUpgradeFixture(t, newInstallation(t, db.url, 2), old), old.program)
-
-	hook.replace(0, currentProgram) // the earlier server now delivers
-	hook.change("webhook", "set", hook.url)
-	hook.awaitMessage(hook.putInDoubt())
-	if n := hook.plaintextSecrets(db.dump(t)); n != 3 {
-		t.Fatalf("while an earlier server runs, the dump has %d plaintext secrets, want 3", n)
-	}
-	hook.replace(1, currentProgram)
-	hook.awaitShown("encrypted at rest yes")
-	if n := hook.plaintextSecrets(db.dump(t)); n != 0 {
-		t.Errorf("the dump has %d plaintext secrets, want 0", n)
-	}
-
-	// After a rollback, the earlier release sends nothing, and keeps the secrets when it writes the row.
-	hook.replace(0, old.program)
-	hook.replace(1, old.program)
-	event := hook.putInDoubt()
-	hook.awaitShown("failing since")
-	hook.operator().change("tenants", "suspend", "acme")
-	hook.operator().change("tenants", "resume", "acme")
-	hook.replace(0, currentProgram)
-	hook.replace(1, currentProgram)
-	hook.awaitMessage(event)
-}
