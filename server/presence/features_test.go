@@ -28,6 +28,10 @@ func TestRequireFailsWhileAServerLacksTheFeature(t *testing.T) {
 	if err := w.PutNote(t.Context(), notePrefix+"old", []byte(`{"name":"old","version":"v0.2.0","features":31}`), ForgottenAfter); err != nil {
 		t.Fatal(err)
 	}
+	// A store that allows only one server may still have the heartbeat of a crashed one.
+	if err := (&Presence{Config{Notes: w, SoleServer: true}}).Require(t.Context(), RenameLocks); err != nil {
+		t.Fatalf("on a sole server: Require = %v, want nil", err)
+	}
 	// The old server sends no more heartbeats. It blocks the feature until ForgottenAfter has passed.
 	for _, state := range []string{"running", "silent"} {
 		unsupported, ok := errors.AsType[*UnsupportedError](p.Require(t.Context(), RenameLocks))

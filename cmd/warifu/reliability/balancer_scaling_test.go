@@ -5,7 +5,6 @@ import (
 	"os"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -60,16 +59,16 @@ func shareOfThird(servers []*process, window time.Duration) float64 {
 // Streams and TCP balancers depend on max_connection_age, which has its default in a soak run.
 func TestBalancerMovesLoadToANewServer(t *testing.T) {
 	t.Parallel()
-	tcp := []string{"http-request set-header", "#", "mode http", "mode tcp"}
+	tcp := []string{"mode http", "mode tcp"}
 	long := os.Getenv(soakEnv) != ""
 	for sdk, command := range trafficCommands(t) {
-		isGo, current := strings.HasPrefix(sdk, "Go"), slices.Contains(currentSDKs, sdk)
+		isGo := strings.HasPrefix(sdk, "Go")
 		for name, tc := range map[string]scaleOutCase{
-			"haproxy": {run: true, start: startHAProxy, transport: "default", streams: current || isGo},
-			"nginx":   {run: true, start: startNginx, transport: "default", streams: current || isGo},
-			"traefik": {run: true, start: startTraefik, transport: "default", streams: current},
-			"caddy":   {run: true, start: startCaddy, transport: "default", streams: current},
-			"tcp":     {run: long || !isGo, start: startHAProxy, edits: tcp, transport: "default", streams: current || isGo},
+			"haproxy": {run: true, start: startHAProxy, transport: "default", streams: true},
+			"nginx":   {run: true, start: startNginx, transport: "default", streams: true},
+			"traefik": {run: true, start: startTraefik, transport: "default", streams: true},
+			"caddy":   {run: true, start: startCaddy, transport: "default", streams: true},
+			"tcp":     {run: long || !isGo, start: startHAProxy, edits: tcp, transport: "default", streams: true},
 			// The released http2Transport keeps its connection.
 			"tcp-http2": {run: long && isGo || sdk == "TypeScript", start: startHAProxy, edits: tcp, transport: "http2"},
 		} {
