@@ -43,22 +43,6 @@ func (r *Recorder) archive(ctx context.Context, id claim.TenantID) error {
 	return r.mergeUsage(ctx, rows)
 }
 
-// archiveDeleted archives the tenants that wait for their purge, because a server of an earlier
-// release may run it. Tenants come in random order, so the limit starves none.
-func (r *Recorder) archiveDeleted(ctx context.Context) error {
-	left := flushTenantsMax
-	for t := range r.cfg.Directory.Table().Tenants() {
-		if r.writable(t.ID) {
-			continue
-		}
-		left--
-		if err := r.archive(ctx, t.ID); err != nil || left == 0 {
-			return err
-		}
-	}
-	return nil
-}
-
 // archiveFlush keeps the monthly totals of a flush whose tenant has been deleted, unless an earlier
 // try stored them in the tenant's own rows.
 func (r *Recorder) archiveFlush(ctx context.Context, id claim.TenantID, flush flushID, deltas map[string]Rollup) error {

@@ -54,7 +54,7 @@ func (r *Recorder) tick(ctx context.Context) error {
 	}
 	var err error
 	if r.ticks++; r.ticks%sampleTicks == 0 {
-		err = errors.Join(r.sampleBytes(ctx), r.archiveDeleted(ctx))
+		err = r.sampleBytes(ctx)
 	}
 	return errors.Join(err, r.prune(ctx))
 }

@@ -8,9 +8,6 @@
 //
 // Claims of consumers or tenants that a step does not name share one row, so totals stay exact. Old steps
 // are deleted as new ones are added, so an idle installation keeps them for longer.
-//
-// Earlier releases count a claim that a quota refused as failed. They measured no storage, and kept no
-// monthly totals of the tenants that they purged.
 package traffic
 
 import (

@@ -9,9 +9,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// A server of an earlier release drops unknown counts from every row that it rewrites. Traffic rows
-// therefore count quota refusals as failures, and observed claims under their plain decisions, as those
-// servers do. Further rows, which they never touch, hold these subtotals.
+// The stored format of a traffic row counts quota refusals as failures, and observed claims under their
+// plain decisions. Further rows hold these subtotals.
 
 // subtotal describes one kind of further row.
 type subtotal struct {
@@ -90,6 +89,6 @@ func (s subtotal) join(entries []entry, parts Rollup) {
 				move(&e.counts, c[part])
 			}
 		}
-		move(overflow, left) // includes the names that an earlier release has merged into Overflow
+		move(overflow, left) // includes the names that only the traffic row has merged into Overflow
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // One row of each tenant holds its claim counts since they were first stored. It is the source of
 // Prometheus counters, so a count never moves to another name: that would look like a reset of one
-// counter and a burst on the other. Earlier releases neither add to the row nor prune it.
+// counter and a burst on the other.
 
 const (
 	totalsKey = "t/total"
