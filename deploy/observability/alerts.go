@@ -51,7 +51,7 @@ const inDoubt = "warifu:in_doubt_claims:max"
 func perInstallation(expr string) string { return "max by (job, namespace) (" + expr + ")" }
 
 // recordings returns the claims in doubt and the error ratios. A batch succeeds even if all its items
-// fail, so its failures have their own counter, which earlier releases lack.
+// fail, so its failures have their own counter, which may have no series yet.
 func recordings() (all []recording) {
 	// A server that is cut off from the store repeats its last count. It counts only if all do.
 	current := "warifu_in_doubt_claims and warifu_in_doubt_count_age_seconds < 15 * 60"
@@ -138,8 +138,8 @@ func alerts() []alert {
 			description: "{{ $value | humanize }} runs have waited for reconciliation on {{ $labels.instance }} for 30 minutes.",
 		},
 		{
-			// The last count stands while no server reports one. The second branch is for servers of
-			// earlier releases, which only count new claims. A failed scrape must not bring it into play.
+			// The last count stands while no server reports one. The second branch is for servers that
+			// have not read a count yet. A failed scrape must not bring it into play.
 			name: "WarifuInDoubt", wait: "1m", severity: ticket, runbook: "in-doubt",
 			expr: fmt.Sprintf("last_over_time(%[1]s[1d]) > 0 or (%[2]s unless last_over_time(%[1]s[15m]))",
 				inDoubt, perInstallation(rose("warifu_in_doubt_put_total", 15*time.Minute))),

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Mark is the stored form of a restore mark. Earlier releases read it, so State is derived.
+// Mark is the stored form of a restore mark. It has no field for State, which is derived.
 type Mark struct {
 	At         claim.Time `json:"at_us"`
 	RestoredTo claim.Time `json:"restored_to_us,omitempty"` // time of the backup; 0 if not given
@@ -63,7 +63,7 @@ func StateOf(m *Mark) State {
 }
 
 const (
-	// NoHorizon is the At of the mark that stands for no restore. Earlier releases read 0 as damage.
+	// NoHorizon is the At of the mark that stands for no restore. A stored 0 counts as damage.
 	NoHorizon claim.Time = 1
 	// previousMax bounds the marks that a stored one keeps.
 	previousMax = 3
@@ -79,8 +79,8 @@ func (m *Mark) trimmed(length int) *Mark {
 	return &out
 }
 
-// Withdraw returns the earlier mark, which takes m's place so that earlier releases return to its
-// horizon too. It returns nil if that mark is unknown, because m is unreadable or too old.
+// Withdraw returns the earlier mark, which takes m's place so that its horizon applies
+// again. It returns nil if that mark is unknown, because m is unreadable or too old.
 func (m *Mark) Withdraw(actor, reason string, now claim.Time) *Mark {
 	next := m.Previous.trimmed(previousMax)
 	if next != nil {

@@ -32,7 +32,7 @@ type Input struct {
 }
 
 // Report says what is new about a loss. Servers derive change IDs from its text, so that each report
-// of a loss is stored once. Earlier releases use the same texts.
+// of a loss is stored once. The texts must match those of 0.2.0.
 type Report string
 
 // The reports.

@@ -24,8 +24,8 @@ func setLifetime(k *registry.Key, created, expires claim.Time) {
 }
 
 // recoverLifetime sets the lifetime of a key whose row lacks it. The row's expiry may not be the one
-// that the key was meant to have: a rotation shortens it, and earlier releases passed it on to the
-// new key. The audit log has the original.
+// that the key was meant to have: a rotation shortens it, and a row stored before 0.2.0 may have
+// inherited it from a rotated key. The audit log has the original.
 func (a *Admin) recoverLifetime(ctx context.Context, k *registry.Key) error {
 	if k.Lifetime != 0 {
 		return nil

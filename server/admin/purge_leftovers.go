@@ -13,8 +13,8 @@ import (
 	"github.com/warifu/warifu/storage/registry"
 )
 
-// A deleted tenant can have data after its purge. Earlier releases purged less, and a server that
-// was frozen or cut off writes its buffers late. Every server therefore rechecks deleted tenants.
+// A deleted tenant can have data after its purge. A purge before 0.2.0 may have left some, and a server
+// that was frozen or cut off writes its buffers late. Every server therefore rechecks deleted tenants.
 
 const (
 	// The time between rechecks equals the time since the purge, within these bounds.
@@ -37,7 +37,7 @@ func (a *Admin) recheckDeleted(ctx context.Context) error {
 			continue
 		}
 		err := a.purgeLeftovers(ctx, t)
-		if err == nil && t.Purged() && a.recheckAt[t.ID].IsZero() { // an earlier release purged without this step
+		if err == nil && t.Purged() && a.recheckAt[t.ID].IsZero() { // a purge before 0.2.0 may have skipped this step
 			err = a.redactAudit(ctx, t.ID)
 		}
 		if err != nil {

@@ -135,8 +135,8 @@ func (c *Console) saveCredential(ctx context.Context, name string, cred credenti
 	return c.Notes.PutNote(ctx, session.CredentialNote(name), sealed, min(c.Idle+membershipAgeMax, registry.NoteMax))
 }
 
-// loadCredential returns errNeedsBrowser if the session has none that this server can use: an earlier
-// release started it, or the sign-on settings have changed.
+// loadCredential returns errNeedsBrowser if the session has none that this server can use: it was
+// stored without one, or the sign-on settings have changed.
 func (c *Console) loadCredential(ctx context.Context, name string) (cred credential, err error) {
 	found, err := c.Notes.Notes(ctx, session.CredentialNote(name))
 	if err != nil {

@@ -32,7 +32,7 @@ type Timeline struct {
 	// Truncated means that entries were dropped to stay within the limits.
 	Truncated bool
 	// Partial means that entries may be missing, because the stored history is absent or
-	// unreadable, or an older server did not update it.
+	// unreadable, or does not cover the latest grant.
 	Partial bool
 }
 

@@ -8,16 +8,15 @@ import (
 
 // Record.History stores an event's timeline, with an entry for each earlier attempt and each
 // operator action. The record itself describes the latest attempt, so the history stores only that
-// attempt's caller. A change that older servers cannot read requires a new version:
+// attempt's caller. A change that 0.2.0 cannot read requires a new version:
 //
 //	version, flags, checksum of the latest attempt ID (4 bytes), its caller, entries...
 //
-// Servers of older releases grant claims without updating the history. A checksum mismatch reveals
-// this, and means that the stored caller belongs to an earlier attempt.
+// A record stored before 0.2.0 may have a grant that its history lacks. A checksum mismatch
+// reveals this, and means that the stored caller belongs to an earlier attempt.
 //
 // A caller is three length-prefixed fields: key ID, worker and trace ID. The record's Description,
-// if any, follows the 16 bytes of the latest caller's trace ID, inside that field. Servers that
-// predate descriptions use only those 16 bytes, so they still read the whole timeline.
+// if any, follows the 16 bytes of the latest caller's trace ID, inside that field.
 const historyVersion = 1
 
 const (
@@ -136,7 +135,7 @@ func decodeHistory(r *Record) (Timeline, Caller) {
 		return Timeline{Partial: true}, Caller{}
 	}
 	if head.checksum != r.AttemptID.checksum() {
-		// A server of an older release made the latest grant. It may have replaced an expired
+		// The history lacks the latest grant. That grant may have replaced an expired
 		// record and kept its history, so drop the entries from before this record's first claim.
 		t.Entries = slices.DeleteFunc(t.Entries, func(e Entry) bool { return e.At < r.ClaimedAt })
 		t.Partial, caller = true, Caller{}

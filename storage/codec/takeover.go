@@ -2,8 +2,7 @@ package codec
 
 import "github.com/warifu/warifu/storage/claim"
 
-// abandonedBit shares the stored takeover value, so that servers which predate it need no migration.
-// They report the value as unspecified, and overwrite it at the next grant.
+// abandonedBit shares the stored takeover value, so that it needs no column of its own.
 const abandonedBit = 4
 
 // Takeover returns the stored form of r.Takeover and r.Abandoned.

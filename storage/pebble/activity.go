@@ -13,7 +13,7 @@ import (
 
 // activityLower is the lowest key of the activity rows, which hold traffic counts and event
 // history. These rows lie at the end of the registry's key range and use its checksum format, so
-// that older releases that do not know them still preserve and verify them.
+// that whatever copies or verifies the registry covers them too.
 var activityLower = namedKey(tagActivity, "")
 
 // activityKeyPrefixLen is the length of an activity key's prefix and tenant.

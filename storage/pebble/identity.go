@@ -47,8 +47,7 @@ func (s *Store) readIdentity() (exists bool, err error) {
 	if err := json.Unmarshal(data, &id); err != nil || id.Sum != id.sum() {
 		return false, s.corruptOnOpen("its identity file cannot be read")
 	}
-	// `warifu store copy` locks a store by negating its format number. Releases that predate this
-	// lock also refuse to open the store, because they see an unsupported format.
+	// `warifu store copy` locks a store by negating its format number.
 	if id.Format < 0 {
 		if !s.cfg.copying {
 			return false, fmt.Errorf("open store: %w", storage.ErrCopyLock)
@@ -99,8 +98,8 @@ func (s *Store) storeIdentity(id identity) error {
 }
 
 // upgradeFormat raises the format in the identity file to identityFormat. It must precede every
-// write that may add a history to a record, so that older binaries reject the store instead of
-// reporting corrupt records. A store that is only opened, as for a backup, keeps its format.
+// write that may add a history to a record, which format 2 does not allow.
+// A store that is only opened, as for a backup, keeps its format.
 func (s *Store) upgradeFormat() error {
 	if !s.oldFormat.Load() {
 		return nil

@@ -96,8 +96,8 @@ func (p privateFS) inStore(name string) bool {
 	return dir == filepath.Clean(p.dir) || dir == filepath.Join(p.dir, "db")
 }
 
-// restrictStore takes other users' permissions from the store's files among the given names. An
-// earlier release, a copy or Kubernetes's fsGroup may have granted them.
+// restrictStore takes other users' permissions from the store's files among the given names. A
+// 0.2.0 server, a copy or Kubernetes's fsGroup may have granted them.
 func restrictStore(disk vfs.FS, dir string, names []string) error {
 	var errs []error
 	for _, name := range names {

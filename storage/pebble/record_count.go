@@ -27,7 +27,7 @@ func writeRecordCount(w *sstable.Writer, m *memtable) error {
 }
 
 // readRecordCount returns the number of records in the engine, whose last commit is seq. The number
-// is unknown if the last flush did not save it, as a flush by an older release does not.
+// is unknown if the last flush did not save it, as a flush without a filter does not.
 func (s *Store) readRecordCount(seq uint64) (int64, error) {
 	if seq == 0 { // no commit has been flushed
 		return 0, nil

@@ -24,7 +24,7 @@ import (
 // records. They therefore need no write-ahead log, and a claim that completes before the flush gets
 // no entry.
 //
-// Older binaries do not maintain the index. To detect their writes, indexStateKey holds the
+// A store from before 0.2.0 may have writes that the index lacks. To detect them, indexStateKey holds the
 // sequence number of the last indexed commit. If the engine's last commit differs, the index is
 // rebuilt.
 
@@ -105,7 +105,7 @@ func (s *Store) loadIndexState(seq uint64) error {
 			return err
 		}
 	}
-	if x.seq != seq { // an older binary has flushed without updating the index
+	if x.seq != seq { // the index lacks the last flush
 		x.next, x.stale = recordLower, true
 	}
 	x.ready.Store(len(x.next) == 0)

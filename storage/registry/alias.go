@@ -40,9 +40,7 @@ func aliasOf(s *Stored) string {
 	return c.AliasOf
 }
 
-// PolicyOfAlias is the OnUnavailable of a row with AliasOf. It is stored as text, which releases
-// without aliases cannot decode. After a rollback they therefore reject the alias's claims, and
-// cannot overwrite the row with a separate consumer that would run completed events again.
+// PolicyOfAlias is the OnUnavailable of a row with AliasOf. Its stored form is policyOfAliasJSON.
 const PolicyOfAlias OnUnavailable = 255
 
 const policyOfAliasJSON = `"alias"`

@@ -32,7 +32,7 @@
 // # Rows are documents
 //
 // Drivers index and check only the fields of type Stored. The rest of a row is JSON. Unknown fields
-// are preserved, so that an older release can update rows that a newer one wrote.
+// are preserved, so that a server can update rows that the next release wrote during a rolling upgrade.
 //
 // # Unreadable rows
 //

@@ -11,8 +11,7 @@ import (
 // modifying it.
 //
 // With encryption at rest, URL, Secret and Previous each hold an envelope that starts with
-// SealedPrefix. A new field would not do: an earlier release drops the fields that it does not know
-// whenever it writes the tenant's row. It keeps an envelope, and rejects it as a URL or a secret.
+// SealedPrefix.
 type Webhook struct {
 	// ID stays the same until the webhook is deleted.
 	ID ID `json:"id"`

@@ -110,7 +110,7 @@ func (s *Store) open(ctx context.Context, rec *claim.Record) (*claim.Completion,
 func standIn(stored *claim.Completion, reason claim.Omission, given *claim.Completion) *claim.Completion {
 	c := *stored
 	c.ContentType, c.Sum, c.Body = originalContentType(c.ContentType), [32]byte{}, nil
-	// Any other reason tells the client that the metadata is whole. Entries that an earlier release
+	// Any other reason tells the client that the metadata is whole. Entries that 0.2.0
 	// stored unencrypted are withheld too.
 	if c.Omitted == claim.NotOmitted || hasPrivateMetadata(stored) {
 		c.Omitted, c.Metadata = reason, statusEntries(stored.Metadata)

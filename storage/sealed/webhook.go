@@ -18,8 +18,8 @@ import (
 //	sealed:KEK ID:wrapped key:nonce, AES-256-GCM ciphertext and tag
 //
 // The key is the field's own. A data key would not do, because shredding a tenant's results would
-// then destroy its webhook. Fields are encrypted separately, because a server of an earlier release
-// replaces one and keeps the others.
+// then destroy its webhook. Fields are encrypted separately, and a stored webhook may have only some
+// of them encrypted.
 
 var errWebhookField = errors.New("the stored value is damaged, or has the format of a later release")
 

@@ -59,17 +59,17 @@ tests:
     input_series:
       - {series: 'warifu_in_doubt_claims{job="w",namespace="live",instance="a"}', values: '2x20'}
       - {series: 'warifu_in_doubt_claims{job="w",namespace="test",instance="b"}', values: '0x20'}
-      - {series: 'warifu_in_doubt_put_total{job="w",namespace="earlier",instance="c"}', values: '0x9 5x10'}
-      - {series: 'warifu_in_doubt_put_total{job="w",namespace="earlier",instance="d"}', values: '0x9 4x10'}
-      - {series: 'warifu_in_doubt_lag_seconds{job="w",namespace="earlier",instance="c"}', values: '400x20'}
-      - {series: 'warifu_in_doubt_lag_seconds{job="w",namespace="earlier",instance="d"}', values: '400x20'}
+      - {series: 'warifu_in_doubt_put_total{job="w",namespace="uncounted",instance="c"}', values: '0x9 5x10'}
+      - {series: 'warifu_in_doubt_put_total{job="w",namespace="uncounted",instance="d"}', values: '0x9 4x10'}
+      - {series: 'warifu_in_doubt_lag_seconds{job="w",namespace="uncounted",instance="c"}', values: '400x20'}
+      - {series: 'warifu_in_doubt_lag_seconds{job="w",namespace="uncounted",instance="d"}', values: '400x20'}
     promql_expr_test:
       - eval_time: 15m
         expr: count by (alertname, namespace) (ALERTS{alertname=~"WarifuInDoubt.*",alertstate="firing"})
         exp_samples:
           - {labels: '{alertname="WarifuInDoubt",namespace="live"}', value: 1}
-          - {labels: '{alertname="WarifuInDoubt",namespace="earlier"}', value: 1}
-          - {labels: '{alertname="WarifuInDoubtLags",namespace="earlier"}', value: 1}
+          - {labels: '{alertname="WarifuInDoubt",namespace="uncounted"}', value: 1}
+          - {labels: '{alertname="WarifuInDoubtLags",namespace="uncounted"}', value: 1}
 
   - name: failed scrapes after the last resolution do not raise the alert again
     interval: 1m

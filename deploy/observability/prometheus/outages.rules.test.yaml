@@ -1,4 +1,4 @@
-# Cases that need days of samples or a server of an earlier release. The tests in
+# Cases that need days of samples. The tests in
 # cmd/warifu/monitoring cause each paging alert on real servers.
 rule_files: [warifu.rules.yaml]
 evaluation_interval: 1m

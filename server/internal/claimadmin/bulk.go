@@ -24,7 +24,7 @@ func (s *Service) resolveListed(
 }
 
 // listedVerbs returns a copy of v for each listed claim. It allows no filter beside the list, so a
-// request whose list is lost, such as on a server that does not know the field, is invalid.
+// request whose list is lost is invalid.
 func listedVerbs(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v claim.Verb) ([]claim.Verb, *fault.Fault) {
 	filtered := len(m.GetStates()) > 0 || len(m.GetOutcomes()) > 0 || m.GetEventIdPrefix() != "" || m.GetAgeMin() != nil || m.GetAttemptsMin() != 0
 	switch {

@@ -112,7 +112,7 @@ func (l *listing) tokenScope() [][]byte {
 	scope := [][]byte{
 		[]byte(l.purpose + l.consumerPrefix), number(int64(l.Tenant)), []byte(l.Consumer), []byte(l.Prefix), states, number(int64(l.Filter.AgeMin)), outcomes, number(int64(l.Filter.AttemptsMin)),
 	}
-	if l.Filter.Reference != "" { // other tokens stay valid on older servers
+	if l.Filter.Reference != "" { // other tokens must match those of 0.2.0
 		scope = append(scope, []byte(l.Filter.Reference))
 	}
 	return scope
@@ -183,7 +183,6 @@ func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit
 	}
 	slices.Sort(l.Filter.Outcomes)
 	l.Filter.AttemptsMin = m.GetAttemptsMin()
-	// ResolveClaims has no such filter, because an older server would ignore it and change every claim.
 	if list, ok := m.(*warifuv1.ListClaimsRequest); ok && list.GetReference() != "" {
 		if f := l.setReference(list.GetReference()); f != nil {
 			return l, f

@@ -83,7 +83,7 @@ func (e *event) encode() []byte {
 }
 
 // encodeTail returns an entry's last field: the trace ID, and then the observed count if there is one.
-// An earlier release ignores what follows the ID, but could not read a row with another field.
+// The stored format fixes the number of fields, so the count has none of its own.
 func (x *Entry) encodeTail() []byte {
 	switch {
 	case x.Observed > 0:

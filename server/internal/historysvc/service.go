@@ -6,9 +6,8 @@
 // bounds it. It does not list lease extensions. Forgetting an event keeps its history, which explains why
 // the event ran again.
 //
-// A server that predates history leaves only the latest attempt, and its operator actions appear only in
-// the audit log. One that predates descriptions drops the stored description when it grants the event
-// again or applies an operator's action.
+// A record stored without a history shows only its latest attempt, and its operator actions appear only
+// in the audit log.
 package historysvc
 
 import (

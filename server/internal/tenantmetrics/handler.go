@@ -2,7 +2,7 @@
 // from the store, so a scrape gets the same figures from any server.
 //
 // A scrape counts as one request towards the tenant's rate limit. It fails with status 503 while the store
-// is unavailable. Servers of earlier releases answer with 404, and add nothing to the counters.
+// is unavailable.
 //
 // A declared consumer's counters start at zero. When no place is left for an undeclared consumer, one
 // without claims for a week gives up its place. A key with a consumer prefix does not see the sum of the
