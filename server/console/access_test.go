@@ -125,7 +125,6 @@ func TestBindingsApplyToOpenSessions(t *testing.T) {
 	if s.anotherServer(t, func(c *Config) { c.SignOn = nil }).isSignedIn(token) {
 		t.Error("the session outlives single sign-on")
 	}
-	// An earlier release looks the token's key up, and must not find one.
 	if _, ok := secrets(s.dir.Secret).parseToken(token); ok {
 		t.Error("a group member's token parses as an API key's session token")
 	}

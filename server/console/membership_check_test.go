@@ -324,8 +324,8 @@ func TestConfirmationByAnotherPersonStartsTheirOwnSession(t *testing.T) {
 	}
 }
 
-// An earlier release drops the fields that it does not know whenever it rotates a token.
-func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
+// A session stored before 0.2.0 lacks the fields of the check, and may lack its credential.
+func TestCheckRestoresWhatAStoredSessionLacks(t *testing.T) {
 	t.Parallel()
 	for _, keepsCredential := range []bool{true, false} {
 		e := newEmulator(t, entraSpec())
@@ -344,7 +344,7 @@ func TestCheckRestoresWhatAnEarlierReleaseDropped(t *testing.T) {
 		if err == nil {
 			err = e.notes.PutNote(t.Context(), stored.Name, doc, IdleDefault)
 		}
-		if err == nil && !keepsCredential { // as if that release had started the session
+		if err == nil && !keepsCredential {
 			err = e.notes.DropNote(t.Context(), credential.Name)
 		}
 		if err != nil {

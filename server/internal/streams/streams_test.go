@@ -2,6 +2,7 @@ package streams
 
 import (
 	"bufio"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -15,7 +16,9 @@ func TestFullServerDeclinesAWebSocket(t *testing.T) {
 	t.Parallel()
 	s := New(Config{CallTimeout: idleTimeout, StartLifetime: func() func() bool { return func() bool { return false } }})
 	for range streamsMax - 1 {
-		s.mu.open[&conn{}] = struct{}{}
+		c := &conn{}
+		c.mu.socket, _ = net.Pipe()
+		s.mu.open[c] = struct{}{}
 	}
 	front := httptest.NewServer(s.Handler(http.NotFoundHandler()))
 	defer front.Close()

@@ -13,17 +13,17 @@ func (f *fixture) refuse(id claim.TenantID, consumer string, n int) {
 	f.Add(id, consumer, metrics.QuotaExceeded, n, claim.FromTime(f.now))
 }
 
-// Servers of two releases share a tenant's per-minute row of claim counts. The earlier one does not
-// know quota refusals, so they are also kept in a separate subtotal row. Overflow is the name
+// A tenant's per-minute row of claim counts has no count for
+// quota refusals, so they are also kept in a separate subtotal row. Overflow is the name
 // under which a row sums the consumers that it does not list.
-func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
+func TestQuotaRefusalsSurviveARewriteOfTheTrafficRowAlone(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
 	f.refuse(1, "orders", 3)
 	f.refuse(1, "typo", 2)
 	f.step()
 
-	// The earlier release drops unknown counts, adds a failure and merges "typo" into Overflow.
+	// The rewrite adds a failure and merges "typo" into Overflow.
 	key := seriesTiers[0].key(f.now)
 	err := f.update(t.Context(), 1, []string{key}, func(_ *guard, values [][]byte) (activity.Batch, bool) {
 		row := rollupOf(f.decode(t.Context(), nil, 1, key, values[0], make([][]byte, len(subtotals))))
@@ -37,7 +37,7 @@ func TestQuotaRefusalsSurviveARewriteByAnEarlierRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The report has the 5 refusals and the failure. They must also survive this release's next write.
+	// The report has the 5 refusals and the failure. They must also survive the next flush.
 	for added := range int64(2) {
 		names := f.mustTotal(1, time.Hour, 6+added)
 		if *names["orders"] != (Counts{claim.Undecided: 1, metrics.QuotaExceeded: 3 + added}) || *names[Overflow] != (Counts{metrics.QuotaExceeded: 2}) {
