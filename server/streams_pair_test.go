@@ -44,6 +44,10 @@ func (r *streamFixture) webSocket() *rawStream {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { _ = socket.Close() })
+	return r.newRawStream(socket)
+}
+
+func (r *streamFixture) newRawStream(socket net.Conn) *rawStream {
 	return &rawStream{r, socket, bufio.NewReader(socket)}
 }
 

@@ -9,9 +9,9 @@ import (
 )
 
 // In observe mode, a client runs every handler, and the server only reports what it would decide.
-// An earlier release does not know that mode. The rows that it shares count observed claims as
+// The stored format of a traffic row counts observed claims as
 // plain duplicates and mismatches, and separate subtotal rows hold the split.
-func TestObservedClaimsStayOutOfTheRowsOfAnEarlierRelease(t *testing.T) {
+func TestObservedClaimsKeepTheFormatOfTheTrafficRows(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 1)
 	for range 2 {
