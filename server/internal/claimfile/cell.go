@@ -7,7 +7,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/unicode/norm"
 )
 
@@ -61,52 +60,8 @@ func escape(s string) string {
 }
 
 // shows reports whether a cell that was read still shows the exported value. It allows for a removed
-// marker, and for what a change of the encoding does to characters outside ASCII.
+// marker, and for another Unicode normalization form.
 func shows(got, value string) bool {
-	want := cell(value)
-	if got == want {
-		return true
-	}
-	for _, form := range []string{want, strings.TrimSpace(strings.TrimPrefix(want, textMarker))} {
-		if norm.NFC.String(got) == norm.NFC.String(form) || got == strings.TrimSpace(fromWindows1252(form)) ||
-			showsWithLosses(got, form, "?") || showsWithLosses(got, form, "??") {
-			return true
-		}
-	}
-	return false
-}
-
-// showsWithLosses reports whether got is want, after a legacy encoding has replaced the characters
-// that it lacks with question marks. Programs differ in what they write for a character that takes
-// two UTF-16 units.
-func showsWithLosses(got, want, forPair string) bool {
-	for _, r := range want {
-		rest, ok := strings.CutPrefix(got, string(r))
-		switch {
-		case ok:
-		case r > 0xffff:
-			rest, ok = strings.CutPrefix(got, forPair)
-		case r >= utf8.RuneSelf:
-			rest, ok = strings.CutPrefix(got, "?")
-		}
-		if !ok {
-			return false
-		}
-		got = rest
-	}
-	return got == ""
-}
-
-// fromWindows1252 decodes the bytes of s. Like Windows, it reads the five unassigned bytes as
-// control characters.
-func fromWindows1252(s string) string {
-	var b strings.Builder
-	for i := range len(s) {
-		r := charmap.Windows1252.DecodeByte(s[i])
-		if r == utf8.RuneError {
-			r = rune(s[i])
-		}
-		b.WriteRune(r)
-	}
-	return b.String()
+	got, want := norm.NFC.String(got), norm.NFC.String(cell(value))
+	return got == want || got == strings.TrimSpace(strings.TrimPrefix(want, textMarker))
 }

@@ -33,7 +33,7 @@ func withResult(line int, result string, separator rune) string {
 // In Shift-JIS, the second byte of ポ is a bar, and that of 表 a backslash.
 var localResults = map[string]string{
 	"cp932": "返金済み ポイント 表", "Windows-1251": "оплачено", "cp1250": "zapłacono", "latin1": "réglé €5", "gb18030": "已退款😀", "big5": "已退款",
-	"cp949": "환불됨", "macintosh": "réglé",
+	"cp949": "환불됨", "macintosh": "réglé", "utf-16le": "😀\u0a00\u0d0a", "UTF-16BE": "😀\u0a00\u0d0a",
 }
 
 func TestDeclaredEncodingKeepsTheResult(t *testing.T) {
@@ -47,7 +47,7 @@ func TestDeclaredEncodingKeepsTheResult(t *testing.T) {
 					t.Fatalf("%s in parts of %d bytes:\n%+v\nwhole:\n%+v", label, size, got, whole)
 				}
 			}
-			if wantSamples(t, whole, Retry); whole[18].Result != result {
+			if wantSamples(t, whole, Retry, label); whole[18].Result != result {
 				t.Errorf("%s with %q: the result is %q, want %q", label, separator, whole[18].Result, result)
 			}
 		}
@@ -62,10 +62,13 @@ func TestUndecodableTextIsReportedWithItsLine(t *testing.T) {
 		"wrong declaration": {"shift_jis", savedAs("windows-1251", withResult(line, "я", ','))},
 		"undefined byte":    {"windows-1251", strings.Replace(savedAs("windows-1251", withResult(line, "~", ',')), "~", "\x98", 1)},
 		"byte order mark":   {"windows-1251", byteOrderMark + savedAs("windows-1251", withResult(line, "оплачено", ','))},
+		"NUL":               {"", withResult(line, "o\x00k\x00", ',')},
 		"lost earlier":      {"", withResult(line, "r\ufffdgl\ufffd", ',')},
 	}
 	for label, result := range localResults {
-		attempts["undeclared "+label] = attempt{"", savedAs(label, withResult(line, result, ','))}
+		if !strings.Contains(label, "-16") {
+			attempts["undeclared "+label] = attempt{"", savedAs(label, withResult(line, result, ','))}
+		}
 	}
 	for name, a := range attempts {
 		for _, size := range []int{400, PartBytesMax} {
@@ -77,10 +80,27 @@ func TestUndecodableTextIsReportedWithItsLine(t *testing.T) {
 	}
 }
 
+// ASCII in UTF-16 is also valid UTF-8, and valid in every legacy encoding.
+func TestUTF16WithoutAMarkIsRefused(t *testing.T) {
+	t.Parallel()
+	text := toCSV(sampleCells()[:3], ',')
+	for _, bigEndian := range []bool{false, true} {
+		file := strings.Join(strings.Split(text, ""), "\x00")
+		if file += "\x00"; bigEndian {
+			file = "\x00" + file[:len(file)-1]
+		}
+		for _, declared := range []string{"", "utf-8", "windows-1252"} {
+			if rows := readAs(t, declared, file, PartBytesMax); len(rows) != 1 || !strings.Contains(rows[0].Problem, "utf-16le") {
+				t.Errorf("declared as %q: got %+v, want one problem that names the declaration", declared, rows)
+			}
+		}
+	}
+}
+
 func TestByteOrderMarkOverridesTheDeclaration(t *testing.T) {
 	t.Parallel()
 	rows := readAs(t, "windows-1251", byteOrderMark+withResult(20, "оплачено", ','), 700)
-	if wantSamples(t, rows, Retry); rows[18].Result != "оплачено" {
+	if wantSamples(t, rows, Retry, ""); rows[18].Result != "оплачено" {
 		t.Errorf("result = %q, want the UTF-8 text unchanged", rows[18].Result)
 	}
 }

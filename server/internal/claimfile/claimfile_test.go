@@ -90,7 +90,8 @@ func readAs(t *testing.T, label, file string, partBytes int) (rows []Row) {
 	}
 }
 
-func wantSamples(t *testing.T, rows []Row, action Action) {
+// wantSamples expects a problem in exactly those rows whose ID the encoding cannot hold.
+func wantSamples(t *testing.T, rows []Row, action Action, label string) {
 	t.Helper()
 	slices.SortFunc(rows, func(a, b Row) int { return int(a.Fence - b.Fence) })
 	want := samples()
@@ -98,8 +99,9 @@ func wantSamples(t *testing.T, rows []Row, action Action) {
 		t.Fatalf("read %d rows of %d: %+v", len(rows), len(want), rows)
 	}
 	for i, row := range rows {
-		if row.Problem != "" || row.Key != want[i].Key || row.Fence != want[i].Fence || row.Action != action {
-			t.Errorf("%q was read as %+v, want its key, fence and action without a problem", want[i].Key.EventID, row)
+		lost := label != "" && strings.Contains(savedAs(label, cell(want[i].Key.EventID)), "?")
+		if (row.Problem != "") != lost || row.Key != want[i].Key || row.Fence != want[i].Fence || !lost && row.Action != action {
+			t.Errorf("%q was read as %+v, want its key, fence and action (lost: %t)", want[i].Key.EventID, row, lost)
 		}
 	}
 }
@@ -132,8 +134,8 @@ func TestNoCellIsAFormula(t *testing.T) {
 func TestEverySpreadsheetSaveFormatReadsBackTheSameRows(t *testing.T) {
 	t.Parallel()
 	plain := toCSV(sampleCells(), ',')
-	utf16 := func(order unicode.Endianness, mark unicode.BOMPolicy) string {
-		return must(unicode.UTF16(order, mark).NewEncoder().String(strings.ReplaceAll(toCSV(sampleCells(), '\t'), "\n", "\r\n")))
+	utf16 := func(order unicode.Endianness) string {
+		return must(unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(strings.ReplaceAll(toCSV(sampleCells(), '\t'), "\n", "\r\n")))
 	}
 	rearranged := sampleCells()
 	slices.Reverse(rearranged[1:])
@@ -144,10 +146,10 @@ func TestEverySpreadsheetSaveFormatReadsBackTheSameRows(t *testing.T) {
 	header, body, _ := strings.Cut(plain, "\n")
 	for name, file := range map[string]string{
 		"plain": plain, "byte order mark": byteOrderMark + plain, "semicolons": "sep=;\n" + toCSV(sampleCells(), ';'),
-		"UTF-16 LE": utf16(unicode.LittleEndian, unicode.UseBOM), "UTF-16 BE": utf16(unicode.BigEndian, unicode.IgnoreBOM),
+		"UTF-16 LE": utf16(unicode.LittleEndian), "UTF-16 BE": utf16(unicode.BigEndian),
 		"CR": strings.ReplaceAll(plain, "\n", "\r"), "no last line end": strings.TrimSpace(plain), "rearranged": toCSV(rearranged, ','),
-		"blank rows": "Incident 4711\n\n" + strings.ReplaceAll(plain, "\n", "\r\n\r\n,,,\r\n"), "opened as Windows-1252": fromWindows1252(plain),
-		"retyped": strings.ToUpper(strings.ReplaceAll(header, "_", " ")) + "\n" + strings.ReplaceAll(body, "retry,", " Retry ,"),
+		"blank rows": "Incident 4711\n\n" + strings.ReplaceAll(plain, "\n", "\r\n\r\n,,,\r\n"),
+		"retyped":    strings.ToUpper(strings.ReplaceAll(header, "_", " ")) + "\n" + strings.ReplaceAll(body, "retry,", " Retry ,"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -157,7 +159,7 @@ func TestEverySpreadsheetSaveFormatReadsBackTheSameRows(t *testing.T) {
 					t.Fatalf("in parts of %d bytes:\n%+v\nwhole:\n%+v", size, got, whole)
 				}
 			}
-			wantSamples(t, whole, Retry)
+			wantSamples(t, whole, Retry, "")
 		})
 	}
 }
@@ -176,7 +178,7 @@ func TestFilesSavedByGnumericReadBackTheSameRows(t *testing.T) {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
 			label := map[string]string{"gnumeric-windows.csv": "windows-1252"}[filepath.Base(name)]
-			wantSamples(t, readAs(t, label, string(must(os.ReadFile(name))), PartBytesMax), Undecided)
+			wantSamples(t, readAs(t, label, string(must(os.ReadFile(name))), PartBytesMax), Undecided, label)
 		})
 	}
 }
@@ -187,15 +189,17 @@ func TestCorruptRowIsReportedWithItsLine(t *testing.T) {
 	const action, id, consumer, fence, key = 0, 1, 2, 11, 12
 	number := 1 + len(plainIDs) // the row of the long number, which precedes that of 007
 	for name, corrupt := range map[string]func(row, next []string){
-		"rounded ID":        func(row, _ []string) { row[id] = "1.23457E+19" },
-		"ID of another row": func(row, next []string) { row[id] = next[id] },
-		"key of another":    func(row, next []string) { row[key] = next[key] },
-		"other consumer":    func(row, next []string) { row[consumer] = next[consumer] },
-		"rounded fence":     func(row, _ []string) { row[fence] = "1801396800123460" },
-		"empty ID":          func(row, _ []string) { row[id] = "" },
-		"empty key":         func(row, _ []string) { row[key] = "" },
-		"cut key":           func(row, _ []string) { row[key] = row[key][:len(row[key])-8] },
-		"unknown action":    func(row, _ []string) { row[action] = "done" },
+		"rounded ID":            func(row, _ []string) { row[id] = "1.23457E+19" },
+		"ID of another row":     func(row, next []string) { row[id] = next[id] },
+		"key of another":        func(row, next []string) { row[key] = next[key] },
+		"other consumer":        func(row, next []string) { row[consumer] = next[consumer] },
+		"rounded fence":         func(row, _ []string) { row[fence] = "1801396800123460" },
+		"empty ID":              func(row, _ []string) { row[id] = "" },
+		"empty key":             func(row, _ []string) { row[key] = "" },
+		"cut key":               func(row, _ []string) { row[key] = row[key][:len(row[key])-8] },
+		"ID read as Latin-1":    func(row, _ []string) { copy(row, sampleCells()[7]); row[id] = "cafÃ©" },
+		"ID with a lost letter": func(row, _ []string) { copy(row, sampleCells()[7]); row[id] = "caf?" },
+		"unknown action":        func(row, _ []string) { row[action] = "done" },
 	} {
 		rows := sampleCells()
 		corrupt(rows[number], rows[number+1])
@@ -246,6 +250,7 @@ func FuzzRoundTrip(f *testing.F) {
 			t.Errorf("consumed %d of %d bytes", part.Consumed, len(file))
 		}
 		readAs(t, "shift_jis", string(file), 64)
+		readAs(t, "utf-16be", string(file), 65)
 		key := claim.Key{Tenant: 1, Consumer: "c", EventID: claim.DescriptionText(id)}
 		rows := readAll(t, string(must(Write("shop", []Claim{{Key: key, Fence: 1}}, true))), PartBytesMax)
 		if want := []Row{{Line: 2, Key: key, Fence: 1}}; !slices.Equal(rows, want) {

@@ -22,7 +22,7 @@ const (
 	separators    = ",;\t|"
 )
 
-var errNoHeader = errors.New("no header with the columns " + columnEventID + " and " + columnKey + "; use an exported file, and save it as CSV")
+var errNoHeader = errors.New("no header with the columns " + columnEventID + " and " + columnKey + "; use an exported file, save it as CSV, and check any declared encoding")
 
 // Position is what a reader knows about a file between two of its parts. The zero value is the
 // start of a file.
@@ -68,26 +68,32 @@ type Part struct {
 // Problem.
 func Read(data []byte, at Position, last bool) Part {
 	if at.Columns == nil {
-		at.Encoding = detectEncoding(data)
-		at.Marked = bytes.HasPrefix(data, []byte(byteOrderMark))
+		at.readMark(data)
+	}
+	if at.Encoding != singleBytes && !last {
+		data = data[:len(data)&^1] // half of a UTF-16 unit may be the LF of a CR LF
 	}
 	unreadable := func(line uint32, problem string) Part {
-		return Part{Rows: []Row{{Line: line, Problem: problem}}, Consumed: len(data), Encoding: at.encodingName()}
+		return Part{Rows: []Row{{Line: line, Problem: problem}}, Consumed: len(data), Encoding: at.charset().name}
 	}
 	text, start, linesBefore := at.decode(data), 0, at.Lines
 	if at.Columns == nil {
 		var err error
 		if start, err = at.readHeader(text); err != nil {
+			first, _, _ := bytes.Cut(text, []byte("\n"))
+			if line, problem := at.checkText(first); line > 0 {
+				return unreadable(line, problem)
+			}
 			return unreadable(at.Lines+1, err.Error())
 		}
 	}
 	rows, n, ended := at.readRows(text[start:], last)
 	read := text[:start+n]
 	// One invalid line shows that the encoding is wrong, so other lines may be valid only by chance.
-	if line := firstInvalidLine(read); line > 0 {
-		return unreadable(linesBefore+line, at.encodingProblem())
+	if line, problem := at.checkText(read); line > 0 {
+		return unreadable(linesBefore+line, problem)
 	}
-	part := Part{Rows: rows, Consumed: at.size(data, read), Next: &at, Encoding: at.encodingName()}
+	part := Part{Rows: rows, Consumed: at.charset().size(data, read), Next: &at, Encoding: at.charset().name}
 	switch {
 	case ended:
 		part.Consumed, part.Next = len(data), nil
@@ -109,7 +115,7 @@ func (p *Position) readHeader(text []byte) (offset int, err error) {
 	for line := range bytes.Lines(text) {
 		offset += len(line)
 		for _, separator := range separators {
-			names, err := newReader(bytes.TrimPrefix(line, []byte(byteOrderMark)), separator).Read()
+			names, err := newReader(line, separator).Read()
 			for i := range names {
 				names[i] = columnName(names[i])
 			}
@@ -126,7 +132,7 @@ func (p *Position) readHeader(text []byte) (offset int, err error) {
 }
 
 func columnName(s string) string {
-	return strings.NewReplacer(" ", "_", "-", "_").Replace(strings.ToLower(cleanCell(s)))
+	return strings.NewReplacer(" ", "_", "-", "_").Replace(strings.ToLower(strings.TrimSpace(s)))
 }
 
 func (p *Position) setColumns(names []string) error {

@@ -40,7 +40,7 @@ const quotedRunesMax = 80
 // parseRow returns false for a line that is no row: a blank one, or a repeated header.
 func (p *Position) parseRow(cells []string) (row Row, ok bool) {
 	for i := range cells {
-		cells[i] = cleanCell(cells[i])
+		cells[i] = strings.TrimSpace(cells[i])
 	}
 	get := func(column string) string {
 		if i, ok := p.Columns[column]; ok && i >= 0 && i < len(cells) {
