@@ -134,7 +134,6 @@ func (s *Server) registerServices(cfg *Config) {
 	}
 	claimAdmin := claimadmin.New(claimadmin.Config{
 		Store: s.store, Consumers: consumers, Directory: s.directory, Registry: s.registry, Quotas: s.quotas, Tokens: s.tokens, Logger: s.logger,
-		Presence: s.presence,
 	})
 	warifuv1connect.RegisterClaimAdminServiceHandler(s.connect, claimAdmin)
 	warifuv1connect.RegisterClaimFileServiceHandler(s.connect, claimAdmin)

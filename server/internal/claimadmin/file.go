@@ -3,7 +3,6 @@ package claimadmin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/warifu/warifu/server/internal/apierr"
 	"github.com/warifu/warifu/server/internal/claimfile"
 	"github.com/warifu/warifu/server/internal/wire"
-	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
@@ -68,9 +66,6 @@ func (s *Service) ResolveClaimFile(ctx context.Context, m *warifuv1.ResolveClaim
 	if f != nil {
 		return nil, f
 	}
-	if at.Declared, err = s.declaredCharset(ctx, m.GetEncoding()); err != nil {
-		return nil, err
-	}
 	part := claimfile.Read(m.GetData(), at, m.GetLast())
 	res := &warifuv1.ResolveClaimFileResponse{Consumed: uint32(part.Consumed), Encoding: part.Encoding} //nolint:gosec // at most PartBytesMax
 	if part.Next != nil {
@@ -115,6 +110,8 @@ func afterChanges(err error, changed int) error {
 
 func validateFileRequest(m *warifuv1.ResolveClaimFileRequest) (claimfile.Position, *fault.Fault) {
 	at, ok := claimfile.ParseToken(m.GetPageToken())
+	declared, named := claimfile.ParseCharset(m.GetEncoding())
+	at.Declared = declared
 	_, known := warifuv1.RowAction_name[int32(m.GetDefaultAction())]
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
@@ -123,30 +120,12 @@ func validateFileRequest(m *warifuv1.ResolveClaimFileRequest) (claimfile.Positio
 		return at, fault.New(warifuv1.Reason_REASON_INVALID_PAGE_TOKEN, "page_token: invalid; send the file again from its start")
 	case !known:
 		return at, fault.Invalid("default_action", "a known action")
+	case !named:
+		return at, fault.Invalid("encoding", "the name of an encoding, such as shift_jis, gbk, windows-1251 or windows-1252")
 	case len(m.GetData()) > claimfile.PartBytesMax:
 		return at, fault.Invalid("data", "at most 128 KiB")
 	}
 	return at, nil
-}
-
-// declaredCharset refuses a declaration while a part of the file could reach a server that would
-// ignore it, and store the results as Windows-1252.
-func (s *Service) declaredCharset(ctx context.Context, label string) (claimfile.Charset, error) {
-	declared, ok := claimfile.ParseCharset(label)
-	if !ok {
-		return declared, fault.Invalid("encoding", "the name of an encoding, such as shift_jis, gbk, windows-1251 or windows-1252")
-	}
-	if declared == (claimfile.Charset{}) || s.cfg.Presence == nil {
-		return declared, nil
-	}
-	err := s.cfg.Presence.Require(ctx, presence.ClaimFileEncodings)
-	if _, old := errors.AsType[*presence.UnsupportedError](err); old {
-		return declared, fault.New(warifuv1.Reason_REASON_PRECONDITION, err.Error()+"; or save the file as UTF-8")
-	}
-	if err != nil {
-		return declared, apierr.ForRead(err)
-	}
-	return declared, nil
 }
 
 func withStatus(rows []fileRow, status warifuv1.RowStatus) []fileRow {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 
 	"github.com/warifu/warifu/server/pagetoken"
-	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
@@ -19,9 +18,8 @@ type Config struct {
 	Store     storage.Store
 	Consumers storage.ConsumerIndex // optional, but without it a key with a consumer prefix must name a consumer
 	Directory *tenant.Directory
-	Registry  registry.Registry  // optional, but changes are rejected without its audit log
-	Quotas    *quota.Quotas      // optional
-	Presence  *presence.Presence // optional
+	Registry  registry.Registry // optional, but changes are rejected without its audit log
+	Quotas    *quota.Quotas     // optional
 	Tokens    *pagetoken.Sealer
 	Logger    *slog.Logger
 }

@@ -48,7 +48,8 @@ func newClaimsResolveFile(sys *system.System) *cobra.Command {
   reject    the work failed for good; the claim is completed as REJECTED
   skip      the claim stays in doubt, as it does if the cell is empty
 
-The file must be UTF-8 or UTF-16, unless --encoding names another encoding.
+The file must be UTF-8, or UTF-16 with a byte order mark, unless --encoding names
+another encoding.
 
 The command checks every row first. If one is invalid, it names the line, changes
 nothing and exits with code 2. Otherwise it shows a preview with sample rows and asks
@@ -67,7 +68,7 @@ were applied count as already resolved.`,
 	c.change.BindReason(sys, cmd)
 	cmd.Flags().StringVar(&action, "default-action", "", "action for all rows whose action is empty: resolve, retry or reject")
 	_ = cmd.RegisterFlagCompletionFunc("default-action", cobra.FixedCompletions([]string{"resolve", "retry", "reject"}, cobra.ShellCompDirectiveNoFileComp))
-	cmd.Flags().StringVar(&c.encoding, "encoding", "", "`name` of the file's encoding if it is not Unicode, such as shift_jis, windows-1251 or windows-1252")
+	cmd.Flags().StringVar(&c.encoding, "encoding", "", "`name` of the file's encoding if it is not UTF-8, such as shift_jis, windows-1251 or windows-1252")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.prepare(args[0], action); err != nil {
 			return err
@@ -153,9 +154,8 @@ func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport
 		if err != nil {
 			return report, err
 		}
-		report.Encoding = res.GetEncoding()
-		if c.encoding != "" && report.Encoding == "" && dryRun {
-			return report, exit.With(exit.Precondition, errors.New("the server is of an earlier release, which ignores --encoding; save the file as UTF-8; nothing was changed"))
+		if report.Encoding = res.GetEncoding(); report.Encoding == "" {
+			return report, exit.With(exit.Precondition, errors.New("the server is older than this program, and may misread the file; upgrade the server"))
 		}
 		// The server applies no row of a part that has an invalid one.
 		refused := !dryRun && slices.ContainsFunc(res.GetRows(), isInvalidRow)
@@ -226,8 +226,8 @@ type fileReport struct {
 	MovedOn         []namedRow  `json:"movedOn"`
 	Invalid         []namedRow  `json:"invalid"`
 	DryRun          bool        `json:"dryRun"`
-	Encoding        string      `json:"encoding,omitempty"` // empty from a server of an earlier release
-	Samples         []sampleRow `json:"samples,omitempty"`  // only in a preview
+	Encoding        string      `json:"encoding"`
+	Samples         []sampleRow `json:"samples,omitempty"` // only in a preview
 
 	applied bool
 	lines   map[[2]string]uint32 // the first line of each consumer and event ID
@@ -249,8 +249,7 @@ func (r *fileReport) add(row *warifuv1.ClaimFileRow) {
 	if !twice {
 		r.lines[key] = row.GetLine()
 	}
-	// A server that names no encoding also returns no results, so its rows would seem to have none.
-	if row.GetStatus() == warifuv1.RowStatus_ROW_STATUS_READY && !twice && r.Encoding != "" {
+	if row.GetStatus() == warifuv1.RowStatus_ROW_STATUS_READY && !twice {
 		r.Samples = withSample(r.Samples, row)
 	}
 	switch status := row.GetStatus(); {

@@ -43,7 +43,7 @@ func TestNonUTF8YAMLIsRejectedWithItsLineNumber(t *testing.T) {
 	newFakeAPI(t).apply("consumers:\n  - name: a\n    note: r\xe9gl\xe9\n").Want(t, exit.Usage, "", "line 3: ")
 }
 
-// olderClaimFileService responds like an older server, which ignores the request's encoding.
+// olderClaimFileService names no encoding in its response, so it may have misread the file.
 type olderClaimFileService struct {
 	warifuv1connect.UnimplementedClaimFileServiceHandler
 }
@@ -54,12 +54,10 @@ func (olderClaimFileService) ResolveClaimFile(context.Context, *warifuv1.Resolve
 	}}, nil
 }
 
-func TestEncodingThatTheServerIgnoresIsRefused(t *testing.T) {
+func TestClaimFileIsNotAppliedByAnOlderServer(t *testing.T) {
 	t.Parallel()
 	f, api := newFakeAPI(t), connect.NewServer()
 	warifuv1connect.RegisterClaimFileServiceHandler(api, olderClaimFileService{})
 	connecthttp.Mount(f.mux, api)
-	// The server's response does not confirm the encoding, so it may have misread the file.
-	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes", "--encoding", "shift_jis").Want(t, exit.Precondition, "", "")
-	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes").Want(t, exit.OK, "", "")
+	f.runPiped("a file", "claims", "resolve-file", "-", "--reason", "r", "--yes").Want(t, exit.Precondition, "", "")
 }

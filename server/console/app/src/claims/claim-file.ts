@@ -56,7 +56,6 @@ export interface Report {
   skipped: number;
   movedOn: NamedRow[];
   invalid: NamedRow[];
-  /** Empty from a server of an earlier release. */
   encoding: string;
   /** Some of the rows that a dry run would apply. */
   samples: ClaimFileRow[];
@@ -89,8 +88,7 @@ function count(report: Report, row: ClaimFileRow, lines: Map<string, number>): v
   const key = `${row.consumer} ${row.eventId}`;
   const first = lines.get(key);
   if (first === undefined) lines.set(key, row.line);
-  // A server that names no encoding also returns no results, so its rows would seem to have none.
-  if (row.status === RowStatus.READY && first === undefined && report.encoding !== "") report.samples = withSample(report.samples, row);
+  if (row.status === RowStatus.READY && first === undefined) report.samples = withSample(report.samples, row);
   if (row.status === RowStatus.INVALID) report.invalid.push(row);
   else if (first !== undefined) report.invalid.push({ ...row, detail: `line ${first} lists the same claim; delete one of the rows` });
   else if (row.status === RowStatus.MOVED_ON) report.movedOn.push(row);
@@ -134,9 +132,7 @@ export async function sendFile(files: Files, job: FileJob, progress: (share: num
     const data = job.data.subarray(offset, end);
     const part = await paced(() => files.resolveClaimFile({ ...job, data, last: end >= job.data.length, pageToken }));
     report.encoding = part.encoding;
-    if (job.dryRun && job.encoding !== "" && part.encoding === "") {
-      throw new Error("The server is of an earlier release, which ignores the encoding. Save the file as UTF-8.");
-    }
+    if (part.encoding === "") throw new Error("The server is older than this console, and may misread the file. Upgrade it.");
     const invalid = part.rows.filter((row) => row.status === RowStatus.INVALID);
     // The server applies no row of a part that has an invalid one.
     if (!job.dryRun && invalid.length > 0) return { ...report, invalid };

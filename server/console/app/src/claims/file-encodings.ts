@@ -1,4 +1,4 @@
-/** The encodings in which spreadsheets save CSV. The server recognizes only Unicode by itself. */
+/** The encodings in which spreadsheets save CSV. The server recognizes only UTF-8 and a byte order mark by itself. */
 export const fileEncodings = [
   { value: "", label: "Unicode (UTF-8 or UTF-16)" },
   { value: "windows-1256", label: "Arabic (Windows-1256)" },
@@ -13,6 +13,8 @@ export const fileEncodings = [
   { value: "euc-kr", label: "Korean (EUC-KR)" },
   { value: "windows-874", label: "Thai (Windows-874)" },
   { value: "windows-1254", label: "Turkish (Windows-1254)" },
+  { value: "utf-16be", label: "UTF-16 BE without a byte order mark" },
+  { value: "utf-16le", label: "UTF-16 LE without a byte order mark" },
   { value: "windows-1258", label: "Vietnamese (Windows-1258)" },
   { value: "macintosh", label: "Western (Mac OS Roman)" },
   { value: "windows-1252", label: "Western (Windows-1252)" },
