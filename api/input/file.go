@@ -7,8 +7,10 @@ import (
 	"io"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/warifu/warifu/internal/readlimit"
 )
@@ -36,33 +38,25 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// Text converts UTF-16 to UTF-8 and removes a byte order mark, so that files from Windows editors
-// and PowerShell redirections can be read. It returns any other data unchanged.
-func Text(data []byte) []byte {
-	order := unicode.LittleEndian
-	switch {
-	case len(data) < 2 || len(data)%2 != 0:
-		return bytes.TrimPrefix(data, []byte("\ufeff"))
-	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
-		order = unicode.BigEndian
-	default:
-		return bytes.TrimPrefix(data, []byte("\ufeff"))
+// Text returns a file as UTF-8 without a byte order mark. It converts UTF-16 that has a mark, as
+// Windows editors and PowerShell write it, and refuses anything else that is not UTF-8.
+func Text(data []byte) ([]byte, error) {
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // writes U+FFFD instead of failing
+	mayHaveLosses, number := !utf8.Valid(data), 0                           // in valid UTF-8, U+FFFD is the file's own
+	for line := range bytes.Lines(text) {
+		number++
+		switch {
+		case bytes.IndexByte(line, 0) >= 0:
+			return nil, errorf(ErrSyntax, "the text has NUL bytes, as binary data or UTF-16 without a byte order mark does; save it as UTF-8").at(number, "")
+		case mayHaveLosses && bytes.ContainsRune(line, utf8.RuneError):
+			return nil, errorf(ErrSyntax, "the text is not UTF-8; save it as UTF-8").at(number, "")
+		}
 	}
-	text, err := unicode.UTF16(order, unicode.UseBOM).NewDecoder().Bytes(data)
-	if err != nil {
-		return data
-	}
-	return text
+	return text, nil
 }
 
-// Secret is like Text, but also trims white space. Because a random binary key can look like UTF-16
-// by chance, Secret skips the conversion if it yields characters that are unlikely in a typed
-// secret.
-func Secret(data []byte) string {
-	text := string(Text(data))
-	if !bytes.HasPrefix(data, []byte("\ufeff")) && strings.ContainsFunc(text, func(r rune) bool { return r >= 0x800 }) {
-		text = string(data)
-	}
-	return strings.TrimSpace(text)
+// Secret is like Text, but also trims white space.
+func Secret(data []byte) (string, error) {
+	text, err := Text(data)
+	return strings.TrimSpace(string(text)), err
 }

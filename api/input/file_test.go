@@ -17,8 +17,8 @@ import (
 func fileEncodings(t *testing.T, text string) map[string][]byte {
 	t.Helper()
 	crlf := strings.ReplaceAll(text, "\n", "\r\n")
-	utf16 := func(order unicode.Endianness, bom unicode.BOMPolicy) []byte {
-		data, err := unicode.UTF16(order, bom).NewEncoder().Bytes([]byte(crlf))
+	utf16 := func(order unicode.Endianness) []byte {
+		data, err := unicode.UTF16(order, unicode.UseBOM).NewEncoder().Bytes([]byte(crlf))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,24 +26,30 @@ func fileEncodings(t *testing.T, text string) map[string][]byte {
 	}
 	return map[string][]byte{
 		"clean": []byte(text), "CRLF": []byte(crlf), "BOM": []byte("\ufeff" + crlf), "no final newline": []byte(strings.TrimSuffix(text, "\n")),
-		"UTF-16LE": utf16(unicode.LittleEndian, unicode.UseBOM), "UTF-16BE": utf16(unicode.BigEndian, unicode.UseBOM),
-		"UTF-16LE without BOM": utf16(unicode.LittleEndian, unicode.IgnoreBOM), "UTF-16BE without BOM": utf16(unicode.BigEndian, unicode.IgnoreBOM),
+		"UTF-16LE": utf16(unicode.LittleEndian), "UTF-16BE": utf16(unicode.BigEndian),
 	}
 }
 
-func TestSecretDecodesTextFilesAndKeepsBinaryKeys(t *testing.T) {
+func TestSecretDecodesTextFiles(t *testing.T) {
 	t.Parallel()
-	for _, secret := range []string{"wf_live_abc", "postgres://u:pässword@db/x"} {
+	for _, secret := range []string{"wf_live_abc", "postgres://u:pässwort鍵@db/x"} {
 		for name, data := range fileEncodings(t, secret+"\n") {
-			if got := Secret(data); got != secret {
-				t.Errorf("%s: got %q, want %q", name, got, secret)
+			if got, err := Secret(data); got != secret || err != nil {
+				t.Errorf("%s: got %q, %v; want %q", name, got, err, secret)
 			}
 		}
 	}
-	// These start like UTF-16, but are not text.
-	for _, binary := range []string{"\xff\xfe\x91\x5a\x07\xc3\x44\x9e", "\x41\x00\x91\x5a\x07\xc3\x44\x9e"} {
-		if got := Secret([]byte(binary)); got != binary {
-			t.Errorf("the binary key %x changed to %x", binary, got)
+}
+
+func TestTextRefusesOtherEncodingsWithTheLine(t *testing.T) {
+	t.Parallel()
+	for data, line := range map[string]int{
+		"a\x00\n\x00": 1, "\x00a\x00\n": 1, "a\nr\xe9gl\xe9": 2, "\ufeffa\n\xe9": 2, "\x91\x5a\x07\xc3": 1,
+		"\xff\xfe\x00\x00a\x00\x00\x00": 1, "\xff\xfea\x00\n\x00b": 2, "\xfe\xff\xd8\x00\x00a": 1, // UTF-32, and damaged UTF-16
+	} {
+		_, err := Text([]byte(data))
+		if got, ok := errors.AsType[*Error](err); !ok || !errors.Is(got, ErrSyntax) || got.Line != line {
+			t.Errorf("%q: got %v, want ErrSyntax on line %d", data, err, line)
 		}
 	}
 }

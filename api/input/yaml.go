@@ -6,7 +6,6 @@ import (
 	"io"
 	"regexp"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -23,7 +22,10 @@ func YAML(data []byte, out any) error {
 
 // Document parses a file and returns its only document, or a null node if it has none.
 func Document(data []byte) (*yaml.Node, error) {
-	text := Text(data)
+	text, err := Text(data)
+	if err != nil {
+		return nil, err
+	}
 	root := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null"}
 	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
@@ -51,7 +53,7 @@ var (
 
 const noBreakMessage = "a no-break space stands where YAML needs a normal space; retype the spaces on this line"
 
-// syntaxError points out tabs, no-break spaces and legacy encodings, which are invisible in an editor.
+// syntaxError points out tabs and no-break spaces, which are invisible in an editor.
 // The YAML parser never names the character, and often reports an earlier line.
 func syntaxError(text []byte, err error) error {
 	parser := errorf(ErrSyntax, "%s", strings.TrimPrefix(err.Error(), "yaml: "))
@@ -59,8 +61,6 @@ func syntaxError(text []byte, err error) error {
 	for line := range bytes.Lines(text) {
 		number++
 		switch {
-		case !utf8.Valid(line):
-			return errorf(ErrSyntax, "the text is not UTF-8; save the file as UTF-8").at(number, "")
 		case tabIndent.Match(line):
 			return errors.Join(errorf(ErrWhitespace, "the line is indented with a tab; YAML allows only spaces").at(number, ""), parser)
 		case structuralNoBreak.Match(line):

@@ -24,7 +24,7 @@ const (
 	bytesMax     = 4 << 10
 )
 
-var errIncomplete = errors.New("it holds no complete API key")
+var errIncomplete = errors.New("it holds no complete API key; save the key as UTF-8, or as UTF-16 with a byte order mark")
 
 // File is the latest complete key of a file. It reads by path, so it sees a rename and a changed
 // symbolic link too. It is safe for concurrent use and starts no goroutine.
@@ -112,15 +112,16 @@ func (f *File) reread() {
 	f.keys.Store(&next)
 }
 
-// encodingBytes removes byte order marks and the zero bytes of UTF-16, which Windows tools write. A key is ASCII.
-var encodingBytes = strings.NewReplacer("\ufeff", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
-
 func read(path string) (string, error) {
 	data, err := readlimit.File(path, bytesMax)
 	if err != nil {
 		return "", err
 	}
-	key := strings.TrimSpace(encodingBytes.Replace(string(data)))
+	text := strings.TrimPrefix(string(data), "\ufeff")
+	if strings.HasPrefix(text, "\xff\xfe") || strings.HasPrefix(text, "\xfe\xff") {
+		text = strings.ReplaceAll(text[2:], "\x00", "") // a key is ASCII, so the SDK needs no UTF-16 library
+	}
+	key := strings.TrimSpace(text)
 	if key == "" || strings.ContainsFunc(key, func(r rune) bool { return r < '!' || r > '~' }) {
 		return "", fmt.Errorf("%s: %w", path, errIncomplete)
 	}

@@ -109,7 +109,7 @@ func TestInsteadOffersTheNewKeyAndBrieflyTheOld(t *testing.T) {
 }
 
 func TestOpenRejectsAFileWithoutAValidKey(t *testing.T) {
-	for _, text := range []string{"", " \n", "two words", strings.Repeat("k", bytesMax+1)} {
+	for _, text := range []string{"", " \n", "two words", "k\x00e\x00y\x00", "\x00k\x00e\x00y", strings.Repeat("k", bytesMax+1)} {
 		path := filepath.Join(t.TempDir(), "key")
 		write(t, path, text)
 		if _, err := Open(path, time.Now, slog.Default()); err == nil {

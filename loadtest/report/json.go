@@ -44,7 +44,9 @@ func read(from io.Reader, limit int64) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
-	text = input.Text(text)
+	if text, err = input.Text(text); err != nil {
+		return nil, fmt.Errorf("read the report: %w: %w", ErrNoReport, err)
+	}
 	var header struct {
 		Version *int `json:"version"`
 	}

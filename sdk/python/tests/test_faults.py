@@ -430,6 +430,13 @@ def test_rotated_key_file_completes_a_running_event(server, event, tmp_path, mon
     assert server.state(event) == "COMPLETED"
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "latin-1"])
+def test_key_file_in_another_encoding_is_refused(server, event, encoding, tmp_path):
+    (tmp_path / "key").write_text(server.key + "é" * (encoding == "latin-1"), encoding)
+    with warifu.Client(server.url, api_key=tmp_path / "key") as client, fails_with("UNAUTHENTICATED"):
+        client.do(event, never)
+
+
 def test_missing_or_wrong_settings_lose_no_message(server, event, tmp_path, monkeypatch):
     for name in "WARIFU_URL", "WARIFU_API_KEY", "WARIFU_API_KEY_FILE":
         monkeypatch.delenv(name, raising=False)

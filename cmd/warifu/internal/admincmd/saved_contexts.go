@@ -142,7 +142,11 @@ func readKeyLine(r io.Reader) (string, error) {
 	if err != nil {
 		return "", exit.With(exit.Usage, fmt.Errorf("read the API key: %w", err))
 	}
-	return input.Secret(b), nil
+	key, err := input.Secret(b)
+	if err != nil {
+		return "", exit.Usagef("read the API key: %v", err)
+	}
+	return key, nil
 }
 
 func isLoopbackURL(text string) bool {

@@ -20,7 +20,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
@@ -160,7 +159,7 @@ func (f *Flags) Key() (string, error) {
 		}
 		return saved.keyFor(f.Server())
 	case f.sys.Env("WARIFU_API_KEY") != "":
-		return input.Secret([]byte(f.sys.Env("WARIFU_API_KEY"))), f.checkEnvKeyDestination("WARIFU_API_KEY")
+		return strings.TrimSpace(strings.TrimPrefix(f.sys.Env("WARIFU_API_KEY"), "\ufeff")), f.checkEnvKeyDestination("WARIFU_API_KEY")
 	case variables:
 		if err := f.checkEnvKeyDestination("WARIFU_API_KEY_FILE"); err != nil {
 			return "", err

@@ -208,10 +208,13 @@ func readPrivateFile(path string) ([]byte, error) {
 			path, mode, output.ShellWord(system.Absolute(path)))
 	}
 	data, err := input.Read(f, privateFileBytesMax)
+	if err == nil {
+		data, err = input.Text(data)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return input.Text(data), nil
+	return data, nil
 }
 
 // EventHashKey reads the key that hashes event IDs in logs. It returns nil if none

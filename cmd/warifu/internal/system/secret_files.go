@@ -20,7 +20,11 @@ func ReadSecretFile(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read secret: %w", err)
 	}
-	return input.Secret(b), nil
+	secret, err := input.Secret(b)
+	if err != nil {
+		return "", fmt.Errorf("read secret: %s: %w, and write a random key in hexadecimal", path, err)
+	}
+	return secret, nil
 }
 
 // WriteSecretFile writes a secret atomically, with mode 0600. It returns

@@ -183,7 +183,11 @@ func readFiles(paths ...string) (contents [][]byte, sum [sha256.Size]byte, err e
 				err = errors.Join(err, readErr)
 			}
 		}
-		contents = append(contents, input.Text(b))
+		text, textErr := input.Text(b)
+		if textErr != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w, in the PEM format", path, textErr))
+		}
+		contents = append(contents, text)
 		each := sha256.Sum256(b)
 		h.Write(each[:])
 	}

@@ -35,7 +35,9 @@ class HttpTransport:
         self._key_file = key.absolute() if isinstance(key, Path) and key.is_file() else None  # a pipe is read once
         self._key = _read_key(key) if isinstance(key, Path) else key.strip()
         if not _KEY.fullmatch(self._key):
-            where = key if isinstance(key, Path) else "WARIFU_API_KEY or WARIFU_API_KEY_FILE"
+            where = "WARIFU_API_KEY or WARIFU_API_KEY_FILE"
+            if isinstance(key, Path):
+                where = f"{key}; save it as UTF-8, or as UTF-16 with a byte order mark"
             raise WarifuError("UNAUTHENTICATED", f"found no API key in {where}")
         if ssl_context is None and url.startswith("https"):
             ssl_context = ssl.create_default_context()  # or each connection would load the certificates
@@ -95,7 +97,8 @@ class HttpTransport:
 
 def _read_key(path: Path) -> str:
     try:
-        with path.open("rb") as file:  # Windows tools write byte order marks and UTF-16, and a key is ASCII
-            return file.read(16 << 10).decode("ascii", "ignore").replace("\0", "").strip()
+        with path.open("rb") as file:
+            data = file.read(16 << 10)
     except OSError as error:
         raise WarifuError("UNAUTHENTICATED", f"cannot read the API key file: {error}") from error
+    return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig", "replace").strip()

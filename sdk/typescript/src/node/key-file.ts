@@ -21,6 +21,8 @@ const previousKeptMs = 60_000;
 const keyCharsMax = 4096;
 /** Allows for a file that changes again while a call is resent. */
 const keysPerCallMax = 3;
+/** Windows tools write UTF-16. A file without one of these byte order marks is UTF-8. */
+const encodingByMark: Record<string, string> = { fffe: "utf-16le", feff: "utf-16be" };
 
 /**
  * Reads the API key from a file, and follows changes to it: `createClient({ apiKey: keyFile(path) })`. The default path
@@ -76,7 +78,7 @@ class KeyFile {
     private readonly path: string,
     private readonly logger: Pick<Logger, "warn"> | undefined,
   ) {
-    this.#current = this.#parse(readFileSync(path, "latin1"));
+    this.#current = this.#parse(readFileSync(path));
     this.#regular = statSync(path).isFile();
   }
 
@@ -108,7 +110,7 @@ class KeyFile {
   async #load(): Promise<void> {
     const failedBefore = this.#failing;
     try {
-      const key = this.#parse(await readFile(this.path, "latin1"), hasChecksum(this.#current));
+      const key = this.#parse(await readFile(this.path), hasChecksum(this.#current));
       if (key !== this.#current) this.#previous = { key: this.#current, untilMs: performance.now() + previousKeptMs };
       [this.#current, this.#failing] = [key, false];
     } catch (error) {
@@ -117,11 +119,10 @@ class KeyFile {
     }
   }
 
-  /** Removes byte order marks and the zero bytes of UTF-16, which Windows tools write. A key is ASCII. */
-  #parse(text: string, needsChecksum = false): string {
-    const key = text.replace(/^(\xef\xbb\xbf|\xff\xfe|\xfe\xff)/, "").replaceAll("\0", "").trim();
+  #parse(data: Buffer, needsChecksum = false): string {
+    const key = new TextDecoder(encodingByMark[data.toString("hex", 0, 2)]).decode(data).trim();
     if (key.length <= keyCharsMax && /^[!-~]+$/.test(key) && (!needsChecksum || hasChecksum(key))) return key;
-    throw new TypeError(`warifu: ${this.path} holds no complete API key`);
+    throw new TypeError(`warifu: ${this.path} holds no complete API key in UTF-8, or in UTF-16 with a byte order mark`);
   }
 }
 

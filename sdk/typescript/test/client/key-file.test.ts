@@ -106,6 +106,7 @@ test("a new key is used without waiting for a rejection, and the old one remains
 test("a file without a key is refused at once", () => {
   expect(() => keyFile(secretVolume("").path)).toThrow(TypeError);
   expect(() => keyFile("")).toThrow(TypeError);
+  expect(() => keyFile(secretVolume("k\0e\0y\0").path)).toThrow(TypeError); // UTF-16 without a byte order mark
 });
 
 test.each([
