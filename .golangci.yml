@@ -98,6 +98,7 @@ linters:
             - $gostd
             - github.com/warifu/warifu/retention
             - github.com/warifu/warifu/internal/backoff
+            - github.com/warifu/warifu/internal/format
             - github.com/warifu/warifu/storage$
             - github.com/warifu/warifu/storage/claim
             - github.com/warifu/warifu/storage/registry

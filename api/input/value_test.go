@@ -96,7 +96,7 @@ func TestFloatRejectsAmbiguousAndNonFiniteValues(t *testing.T) {
 		map[error][]string{ErrAmbiguous: {"20,000"}, ErrSyntax: {"", "0,25", "NaN", "Inf", "1e999"}})
 }
 
-func TestSizesParseAndFormatWithUnits(t *testing.T) {
+func TestSizesParseWithUnits(t *testing.T) {
 	t.Parallel()
 	checkParser(t, Size, map[string]int64{
 		"10GiB": 10 << 30, "64MB": 64e6, "64Mi": 64 << 20, "1.5GiB": 3 << 29, "64 mib": 64 << 20, "64M": 64e6, "1TiB": 1 << 40,
@@ -107,11 +107,6 @@ func TestSizesParseAndFormatWithUnits(t *testing.T) {
 		ErrRange:     {"8EiB", "100000PB"},
 		ErrSyntax:    {"", "MiB", "1,5GiB", "-1MiB", "64 floppies"},
 	})
-	for bytes, want := range map[float64]string{0: "0 B", 1000: "1000 B", 4 << 20: "4 MiB", 3 << 29: "1.5 GiB", 64e6: "61 MiB", 1<<20 - 1: "1 MiB", 99.99: "100 B"} {
-		if got := FormatSize(bytes); got != want {
-			t.Errorf("%v bytes are written %q, want %q", bytes, got, want)
-		}
-	}
 }
 
 func TestCanonicalConvertsSizesToBytesOfTheTargetType(t *testing.T) {

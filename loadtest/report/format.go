@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
 )
 
 // Number formats a rate or count with thousands separators. Only values below 100 get decimals.
@@ -23,18 +25,7 @@ func Number(v float64) string {
 	case size < 100 && v != math.Trunc(v):
 		return strconv.FormatFloat(v, 'f', 1, 64)
 	}
-	digits := strconv.FormatFloat(math.Abs(v), 'f', 0, 64)
-	var b strings.Builder
-	if v < 0 {
-		b.WriteByte('-')
-	}
-	for i, c := range digits {
-		if i > 0 && (len(digits)-i)%3 == 0 {
-			b.WriteByte(',')
-		}
-		b.WriteRune(c)
-	}
-	return b.String()
+	return humanize.Commaf(math.RoundToEven(v))
 }
 
 // Took formats a duration to three significant digits.
@@ -48,16 +39,6 @@ func Took(d time.Duration) string {
 		}
 	}
 	return "0"
-}
-
-// Bytes formats a size to three significant digits, in powers of 1,024.
-func Bytes(v float64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
-	n := 0
-	for ; v >= 1024 && n < len(units)-1; n++ {
-		v /= 1024
-	}
-	return threeDigits(v) + " " + units[n]
 }
 
 // Share formats a fraction as a percentage.

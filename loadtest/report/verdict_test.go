@@ -62,7 +62,6 @@ func TestNumbersAreFormattedWithUnitsAndRounded(t *testing.T) {
 		report.Number(1234567): "1,234,567", report.Number(-1234): "-1,234", report.Number(123456): "123,456",
 		report.Took(0): "0", report.Took(812 * time.Microsecond): "812 µs", report.Took(1234 * time.Microsecond): "1.23 ms",
 		report.Took(45_600 * time.Microsecond): "45.6 ms", report.Took(10 * time.Second): "10 s", report.Took(time.Nanosecond): "0",
-		report.Bytes(0): "0 B", report.Bytes(1536): "1.50 KiB", report.Bytes(200 << 20): "200 MiB", report.Bytes(1e18): "888 PiB",
 		report.Share(0): "0 %", report.Share(0.00001): "< 0.01 %", report.Share(0.0123): "1.23 %", report.Share(1): "100 %", report.Share(0.9987): "99.9 %",
 		report.Counts(map[string]int64{"a": 1, "c": 2000, "b": 1}): "c 2,000, a 1, b 1",
 	} {

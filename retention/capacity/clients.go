@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
@@ -69,7 +70,7 @@ func (p *planner) clients() error {
 		p.calls.streams = rate*p.calls.perClaim >= StreamCallsMin
 		basis = p.rateBasis(0)
 		why = fmt.Sprintf("%.3g claims and completions ÷ batches of %.3g; %s at %s claims/s each, with a round trip of %.2g ms; "+
-			"the largest measured batch is %.3g", m.unbatchedCalls(), batch, plural(d.Clients, "client", "clients"), number(rate), trip*1e3, largest)
+			"the largest measured batch is %.3g", m.unbatchedCalls(), batch, format.Plural(d.Clients, "client", "clients"), number(rate), trip*1e3, largest)
 	}
 	p.add("Traffic", figure("calls_per_claim", p.calls.perClaim, size.UnitCount, basis, "", "%s", why))
 	return nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
@@ -34,7 +35,7 @@ func (p *planner) database() error {
 	// replicas (Copies). Any further overhead of CockroachDB has not been measured.
 	cores := p.demand.Peak * cpu * float64(max(1, p.demand.Copies))
 	p.add("Database", figure("database_cores", cores, unitCores, basis, source, "%.0f claims/s × %.1f µs × %s",
-		p.demand.Peak, cpu*1e6, plural(max(1, p.demand.Copies), "copy", "copies")))
+		p.demand.Peak, cpu*1e6, format.Plural(max(1, p.demand.Copies), "copy", "copies")))
 	if p.demand.Store == StorePostgreSQL {
 		p.add("Database", figure("database_vcpus", math.Ceil(cores/p.demand.Utilisation), unitCores, basis, "", "%.2f ÷ %.2f", cores, p.demand.Utilisation))
 		return nil
@@ -63,7 +64,7 @@ func (p *planner) cluster(cores float64) error {
 			ratios.VCPUsLeast.Value, ratios.VCPUsRecommended.Value, ratios.VCPUsMost.Value),
 		figure("database_memory", c.Memory, size.UnitBytes, Published, ratios.MemoryPerVCPU.Source, "%d vCPU × 4 GiB", c.VCPUs),
 		figure("database_storage_most", c.Storage, size.UnitBytes, Published, ratios.StoragePerVCPU.Source,
-			"the recommended maximum for this many vCPUs; the plan needs %s", bytesText(p.Disk)),
+			"the recommended maximum for this many vCPUs; the plan needs %s", format.Size(p.Disk)),
 		figure("database_iops", c.IOPS, size.UnitPerSecond, Published, ratios.IOPSPerVCPU.Source, "%d vCPU × 500", c.VCPUs),
 		figure("database_bandwidth", c.Bandwidth, "B/s", Published, ratios.BandwidthPerVCPU.Source, "%d vCPU × 30 MB/s", c.VCPUs),
 		figure("database_connections_most", float64(c.Connections), size.UnitCount, Published, ratios.ConnectionsPerVCPU.Source,
@@ -101,6 +102,6 @@ func (p *planner) connections() error {
 	p.Connections = connsPerServer * p.Replicas
 	p.add("Database", figure("connections", float64(p.Connections), size.UnitCount, basis, "Little 1961",
 		"%s, carried by %d of %s, so %d per server; background work needs a few more",
-		text, p.serving, plural(p.Replicas, "server", "servers"), connsPerServer))
+		text, p.serving, format.Plural(p.Replicas, "server", "servers"), connsPerServer))
 	return nil
 }

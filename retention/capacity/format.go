@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/size"
 )
 
@@ -12,9 +13,9 @@ import (
 func Amount(v float64, unit string) string {
 	switch unit {
 	case "B", "B/s":
-		return scaled(v, 1024, " ", " Ki", " Mi", " Gi", " Ti", " Pi", " Ei") + unit
+		return format.Size(v) + strings.TrimPrefix(unit, "B")
 	case "bit/s":
-		return scaled(v, 1000, " ", " k", " M", " G", " T", " P") + unit
+		return format.Scaled(v, 1000, " ", " k", " M", " G", " T", " P") + unit
 	case string(size.UnitPerSecond):
 		return number(v) + "/s"
 	}
@@ -25,34 +26,10 @@ func Amount(v float64, unit string) string {
 func number(v float64) string {
 	switch whole := math.RoundToEven(v); {
 	case whole >= 1e6:
-		return scaled(v/1e6, 1000, " million", " billion", " trillion")
+		return format.Scaled(v/1e6, 1000, " million", " billion", " trillion")
 	case whole >= 1000:
 		digits := strconv.FormatFloat(whole, 'f', 0, 64)
 		return digits[:len(digits)-3] + "," + digits[len(digits)-3:]
 	}
-	return threeDigits(v)
-}
-
-// scaled divides v by base until it is below base, and appends the matching suffix.
-func scaled(v, base float64, suffixes ...string) string {
-	for ; math.Round(v) >= base && len(suffixes) > 1; suffixes = suffixes[1:] {
-		v /= base
-	}
-	return threeDigits(v) + suffixes[0]
-}
-
-func threeDigits(v float64) string {
-	if v >= 100 { // %g would write 999.6 as 1e+03
-		return strconv.FormatFloat(v, 'f', 0, 64)
-	}
-	return strconv.FormatFloat(v, 'g', 3, 64)
-}
-
-func bytesText(v float64) string { return Amount(v, string(size.UnitBytes)) }
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return strconv.Itoa(n) + " " + many
+	return format.Scaled(v, 1000, "")
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/retention/capacity"
 )
 
@@ -24,12 +23,6 @@ func TestAmountFormatsThreeDigitsWithAUnit(t *testing.T) {
 	} {
 		if got := capacity.Amount(c.value, c.unit); got != c.want {
 			t.Errorf("%v %s: %q, want %q", c.value, c.unit, got, c.want)
-		}
-	}
-	// The package may not import api/input, so this keeps the two formats equal.
-	for bytes := 1.0; bytes < 1e19; bytes *= 1.07 {
-		if got, want := capacity.Amount(bytes, "B"), input.FormatSize(bytes); got != want {
-			t.Fatalf("%v bytes: %q, want %q", bytes, got, want)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strconv"
 	"strings"
+
+	"github.com/warifu/warifu/internal/format"
 )
 
 // Markdown writes the plan's summary, warnings and calculations.
@@ -70,7 +72,7 @@ func (p *Plan) Summary() [][2]string {
 	}
 	if c := p.Cluster; c != nil {
 		lines = append(lines, [2]string{"database", fmt.Sprintf("%s × %d vCPU, in total %s of memory and at most %s of storage",
-			plural(c.Nodes, "node", "nodes"), c.VCPUsPerNode, Amount(c.Memory, "B"), Amount(c.Storage, "B"))})
+			format.Plural(c.Nodes, "node", "nodes"), c.VCPUsPerNode, Amount(c.Memory, "B"), Amount(c.Storage, "B"))})
 	}
 	return lines
 }

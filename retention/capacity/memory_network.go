@@ -3,6 +3,7 @@ package capacity
 import (
 	"math"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/size"
 )
 
@@ -23,7 +24,7 @@ func (p *planner) processMemory() Figure {
 	switch {
 	case embedded && p.measured.cold() && measured < embeddedMemory:
 		return figure(name, embeddedMemory, size.UnitBytes, Rule, "",
-			"a server with full caches; the load test used %s, but stored only %s records", bytesText(measured), number(p.measured.RecordsMost))
+			"a server with full caches; the load test used %s, but stored only %s records", format.Size(measured), number(p.measured.RecordsMost))
 	case p.measured.MemoryMost > 0:
 		return figure(name, measured, size.UnitBytes, p.rateBasis(p.busiest), p.measured.About, "peak memory of the server process without its filter")
 	case embedded:
@@ -46,9 +47,9 @@ func (p *planner) memory() error {
 	if l.NetworkIn > 0 || l.NetworkOut > 0 {
 		p.add("Network",
 			figure("network_in", p.demand.Peak*l.NetworkIn*8, "bit/s", basis, p.measured.About,
-				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, bytesText(l.NetworkIn), l.Rate),
+				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, format.Size(l.NetworkIn), l.Rate),
 			figure("network_out", p.demand.Peak*l.NetworkOut*8, "bit/s", basis, p.measured.About,
-				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, bytesText(l.NetworkOut), l.Rate),
+				"%.0f claims/s × %s × 8 (measured at %.0f/s), total for all servers", p.demand.Peak, format.Size(l.NetworkOut), l.Rate),
 		)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/capacity/model"
 	"github.com/warifu/warifu/retention/size"
 )
@@ -117,7 +118,7 @@ func (p *planner) serverFigures(ratePerServer float64) {
 		figure("servers", float64(p.Replicas), size.UnitCount, p.rateBasis(p.busiest), "", "⌈%.0f ÷ %.0f⌉ = %d, plus %d spare",
 			d.Peak, ratePerServer, p.serving, *d.Spare),
 		figure("vcpus", p.VCPUs, unitCores, combineBases(p.rateBasis(p.busiest), p.sizeBasis()), "", "%s × %.4g",
-			plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
+			format.Plural(p.Replicas, "server", "servers"), d.VCPUsPerReplica),
 	)
 	l, basis := p.normalLevel()
 	p.add("Servers", figure("claims_in_flight", d.Peak*p.latency(&l).Seconds(), size.UnitCount, basis, "Little 1961",

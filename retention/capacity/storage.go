@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/retention/size"
 	"github.com/warifu/warifu/retention/window"
 )
@@ -22,7 +23,7 @@ func (p *planner) recordSize() (size.Measured, Basis) {
 		if published := size.Embedded(); p.measured.cold() && !p.measured.Growth.Settled && record.Bytes < published.Bytes {
 			return published, Published
 		}
-		record.Source = fmt.Sprintf("%s; minus %s of results", record.Source, bytesText(p.measured.ResultBytes))
+		record.Source = fmt.Sprintf("%s; minus %s of results", record.Source, format.Size(p.measured.ResultBytes))
 		return record, Measured
 	case d.Store == StoreEmbedded:
 		return size.Embedded(), Published
@@ -54,7 +55,7 @@ func (p *planner) storage() error {
 			record.Store),
 		figure("disk_bytes", p.Disk, size.UnitBytes, diskBasis, "docs/operate/retention.md#sizing",
 			"%s keys × (%s + %s) × %s × %.3g overhead for uncompacted data", number(float64(s.Keys)),
-			bytesText(record.Bytes), bytesText(p.resultBytes), plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
+			format.Size(record.Bytes), format.Size(p.resultBytes), format.Plural(s.Load.Replication, "copy", "copies"), s.Load.Overhead),
 		figure("sweep_per_second", s.SweepPerSecond, size.UnitPerSecond, Rule, "docs/operate/retention.md",
 			"1.5 × the expiry rate, so that a delayed sweep catches up"),
 	)
@@ -90,7 +91,7 @@ func (p *planner) disk() error {
 	l, basis := p.normalLevel()
 	if l.Written > 0 && !p.resultsAreLarger() {
 		p.add("Storage", figure("written_bytes_per_second", p.demand.Peak*l.Written, "B/s", basis, p.measured.About,
-			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.demand.Peak, bytesText(l.Written), l.Rate))
+			"%.0f claims/s × %s written per claim (measured at %.0f/s), including compactions", p.demand.Peak, format.Size(l.Written), l.Rate))
 	}
 	if l.Trips == 0 {
 		p.Warnings = append(p.Warnings, "store calls were not measured, so the plan omits IOPS and connections")

@@ -1,6 +1,10 @@
 package capacity
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/warifu/warifu/internal/format"
+)
 
 // kneeGapMax is the largest plausible ratio between the rate that would saturate the CPUs and the
 // knee, the highest rate that the load test sustained. Above it, the load test probably hit a
@@ -34,7 +38,7 @@ func (p *planner) warn() {
 		warnIf(p.resultsAreLarger(),
 			"the load test used results of %s but the plan has %s; expect higher CPU and network use; "+
 				"the plan omits network and write bandwidth",
-			bytesText(m.ResultBytes), bytesText(*d.ResultBytes))
+			format.Size(m.ResultBytes), format.Size(*d.ResultBytes))
 	}
 	warnIf(p.storeIsSlower(), "the load test's store responded much faster than %v; "+
 		"a slower one gets larger batches, so the plan may overstate IOPS and connections", d.TripTime)

@@ -28,10 +28,3 @@ func Text(d time.Duration) string {
 	}
 	return strings.Join(parts, " ")
 }
-
-func plural(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return strconv.Itoa(n) + " " + many
-}

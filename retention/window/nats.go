@@ -3,6 +3,8 @@ package window
 import (
 	"slices"
 	"time"
+
+	"github.com/warifu/warifu/internal/format"
 )
 
 // NATS holds the settings of a JetStream stream and its consumer that determine the redelivery
@@ -120,7 +122,7 @@ func (n NATS) extraNakDelay() time.Duration {
 
 func (n NATS) describeDeliveries() string {
 	if len(n.BackOff) == 1 {
-		return plural(n.MaxDeliver, "delivery", "deliveries") + " of " + Text(n.BackOff[0])
+		return format.Plural(n.MaxDeliver, "delivery", "deliveries") + " of " + Text(n.BackOff[0])
 	}
-	return plural(n.MaxDeliver, "delivery", "deliveries") + " with the backoff list (the last value, " + Text(n.BackOff[len(n.BackOff)-1]) + ", repeats)"
+	return format.Plural(n.MaxDeliver, "delivery", "deliveries") + " with the backoff list (the last value, " + Text(n.BackOff[len(n.BackOff)-1]) + ", repeats)"
 }

@@ -3,6 +3,8 @@ package window
 import (
 	"slices"
 	"time"
+
+	"github.com/warifu/warifu/internal/format"
 )
 
 // RabbitMQ holds the settings from which a redelivery window is calculated, for a queue and any
@@ -69,10 +71,10 @@ func (r RabbitMQ) terms(b *builder) {
 	if len(r.DeadLetterTTLs) > 0 {
 		round := sum(r.DeadLetterTTLs)
 		b.addTerm("dead-letter queues", times(r.Cycles, round), rabbitCycleURL,
-			"%s × %s, the sum of the dead-letter queues' TTLs", plural(r.Cycles, "round", "rounds"), Text(round))
+			"%s × %s, the sum of the dead-letter queues' TTLs", format.Plural(r.Cycles, "round", "rounds"), Text(round))
 		b.warn("the consumer must check x-death and stop after a message is dead-lettered %s; "+
 			"RabbitMQ only breaks cycles that contain no rejection (%s)",
-			plural(r.Cycles, "time", "times"), rabbitCycleURL)
+			format.Plural(r.Cycles, "time", "times"), rabbitCycleURL)
 	}
 }
 
@@ -118,7 +120,7 @@ func (r RabbitMQ) addQueueTerms(b *builder) {
 	ttlWhy := "%s × (%s TTL, which a requeue does not extend + %s consumer timeout)"
 	if limited && r.LongestWait > 0 && (r.MessageTTL == 0 || byLimit < byTTL) {
 		b.addTerm(limitName, byLimit, rabbitLimitURL, "%s × %s × (%s unacknowledged + at most %s until delivered)",
-			plural(n, "pass", "passes"), plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout), Text(r.LongestWait))
+			format.Plural(n, "pass", "passes"), format.Plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout), Text(r.LongestWait))
 		b.warn("since RabbitMQ 4.3, a nack with requeue does not count toward the delivery limit, "+
 			"so this window does not cover consumers that use it (%s)", rabbitLimitURL)
 		if r.MessageTTL > 0 {
@@ -126,12 +128,12 @@ func (r RabbitMQ) addQueueTerms(b *builder) {
 		}
 		return
 	}
-	b.addTerm(ttlName, byTTL, rabbitTTLURL, ttlWhy, plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
+	b.addTerm(ttlName, byTTL, rabbitTTLURL, ttlWhy, format.Plural(n, "pass", "passes"), Text(r.MessageTTL), Text(r.ConsumerTimeout))
 	if limited && r.LongestWait > 0 {
 		b.addUncounted(limitName, byLimit, rabbitLimitURL, "the TTL expires first")
 	} else if limited {
 		b.addUncounted(limitName, times(n, times(limit+1, r.ConsumerTimeout)), rabbitLimitURL,
 			"%s × %s is a bound only if the message never waits; set longest_wait to count it",
-			plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout))
+			format.Plural(limit+1, "delivery", "deliveries"), Text(r.ConsumerTimeout))
 	}
 }

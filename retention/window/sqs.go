@@ -1,6 +1,10 @@
 package window
 
-import "time"
+import (
+	"time"
+
+	"github.com/warifu/warifu/internal/format"
+)
 
 // SQS describes an Amazon SQS queue and its dead-letter queue. The redelivery window is calculated
 // from these settings, as a sum of named durations ("terms").
@@ -89,14 +93,14 @@ func (s SQS) addQueueTerms(b *builder) time.Duration {
 		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
 		b.addUncounted(receives, tries, sqsQueuesURL,
 			"%s × %s is a bound only if the message never waits; set longest_wait to count it",
-			plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout))
+			format.Plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout))
 	case tries >= s.MessageRetention:
 		b.addTerm(age, s.MessageRetention, sqsQuotasURL, "%s", ageWhy)
 		b.addUncounted(receives, tries, sqsQueuesURL, "the queue's retention expires first")
 	default:
 		b.addTerm(receives, tries, sqsQueuesURL,
 			"%s × (%s visibility timeout + at most %s of retry delay + at most %s until the next receive)",
-			plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
+			format.Plural(s.MaxReceives, "receive", "receives"), Text(s.VisibilityTimeout), Text(s.NackDelayMax), Text(s.LongestWait))
 		b.addUncounted(age, s.MessageRetention, sqsQuotasURL, "max_receives is reached first")
 		if !s.FIFO {
 			b.warn("a standard queue can redeliver a deleted message, which a window based on max_receives does not cover; " +
@@ -133,5 +137,5 @@ func (s SQS) addRedriveTerms(b *builder, queueTime time.Duration) {
 		}
 	}
 	b.warn("the window assumes that a message is redriven at most %s; a redrive resets the message's age (%s), "+
-		"so each further one extends the window", plural(n, "time", "times"), sqsRedriveURL)
+		"so each further one extends the window", format.Plural(n, "time", "times"), sqsRedriveURL)
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"time"
+
+	"github.com/warifu/warifu/internal/format"
 )
 
 // Webhook describes an HTTP sender's retry schedule, as either a list of delays or exponential
@@ -43,10 +45,10 @@ func (w Webhook) terms(b *builder) {
 	w.AttemptTimeout = b.orDefault("attempt_timeout", w.AttemptTimeout, webhookTimeoutDefault)
 	delays := w.delays()
 	attempts := len(delays) + 1
-	b.addTerm("delays", sum(delays), webhookURL, "%s between %s", plural(len(delays), "delay", "delays"), plural(attempts, "attempt", "attempts"))
+	b.addTerm("delays", sum(delays), webhookURL, "%s between %s", format.Plural(len(delays), "delay", "delays"), format.Plural(attempts, "attempt", "attempts"))
 	b.addTerm("attempts", times(attempts, w.AttemptTimeout), webhookExampleURL,
 		"%s × %s; each attempt can run until its timeout before the next delay starts",
-		plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
+		format.Plural(attempts, "attempt", "attempts"), Text(w.AttemptTimeout))
 	if w.Resend > 0 {
 		b.addTerm("manual resend", w.Resend, "declared", "the latest time of a manual resend, which restarts the retry schedule")
 	} else {

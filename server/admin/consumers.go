@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/internal/settingrisk"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/server/fault"
-	"github.com/warifu/warifu/server/internal/plural"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -385,7 +385,7 @@ func (a *Admin) windowChangeNotes(ctx context.Context, before, row *registry.Con
 		count = fmt.Sprintf("%d to %d", least, most)
 	}
 	return []string{fmt.Sprintf("of %s observed since %s, %s would have arrived after the new window of %s",
-		plural.Count(total, "redelivery", "redeliveries"), seen.Since.Std().Format("2006-01-02"), count, window.Text(newWindow))}
+		format.Plural(total, "redelivery", "redeliveries"), seen.Since.Std().Format("2006-01-02"), count, window.Text(newWindow))}
 }
 
 func effectiveWindow(c *registry.Consumer) time.Duration {

@@ -5,7 +5,7 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/warifu/warifu/loadtest/report"
+	"github.com/warifu/warifu/internal/format"
 )
 
 // axis maps values to pixels.
@@ -76,7 +76,7 @@ func (a axis) byteTicks() []tick {
 	for a.high/unit >= 1024 && unit < 1<<50 {
 		unit *= 1024
 	}
-	return a.linearTicks(niceStep(a.high/unit/ticksMax)*unit, report.Bytes)
+	return a.linearTicks(niceStep(a.high/unit/ticksMax)*unit, format.Size)
 }
 
 func (a axis) linearTicks(step float64, format func(float64) string) []tick {

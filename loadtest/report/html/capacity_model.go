@@ -3,6 +3,7 @@ package html
 import (
 	"fmt"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/loadtest/measured"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/retention/capacity"
@@ -36,7 +37,7 @@ func modelSection(r *report.Report) section {
 		if g.Settled {
 			basis = "measured after compaction"
 		}
-		s.Notes = append(s.Notes, fmt.Sprintf("Disk: %s plus %.0f bytes per record (%s, up to %s records).", report.Bytes(max(0, g.Line.Intercept)), g.Line.Slope, basis, number(g.KeysMost)))
+		s.Notes = append(s.Notes, fmt.Sprintf("Disk: %s plus %.0f bytes per record (%s, up to %s records).", format.Size(max(0, g.Line.Intercept)), g.Line.Slope, basis, number(g.KeysMost)))
 	} else {
 		s.Notes = append(s.Notes, "Disk: usage was not measured, or did not grow with the number of records.")
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/loadtest/report"
 )
 
@@ -47,7 +48,7 @@ func resourcesSection(r *report.Report) section {
 }
 
 func bytesChart(r *report.Report, id, title, about string, all ...series) *chart {
-	p := timePlot(r, id, title, about, "", report.Bytes, all...)
+	p := timePlot(r, id, title, about, "", format.Size, all...)
 	p.bytesY = true
 	return p.draw()
 }

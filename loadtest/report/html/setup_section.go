@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 )
@@ -27,7 +28,7 @@ func setupSection(r *report.Report) section {
 	fact("processor", g.CPU)
 	fact("generator cores", fmt.Sprintf("%d, GOMAXPROCS %d, %d process(es)", g.Cores, g.GOMAXPROCS, g.Processes))
 	if g.Memory > 0 {
-		fact("memory", report.Bytes(float64(g.Memory)))
+		fact("memory", format.Size(float64(g.Memory)))
 	}
 	if g.Loopback {
 		fact("colocation", "generator and server share a machine, over loopback")

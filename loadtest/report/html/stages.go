@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/loadtest/report"
 )
 
@@ -142,7 +143,7 @@ func costsSection(r *report.Report) section {
 		micros := func(v float64) string { return number(v*1e6) + " µs" }
 		t.add("", stage.Title(), perClaim(c.ServerCPU, micros), perClaim(c.DatabaseCPU, micros), perClaim(c.GeneratorCPU, micros),
 			perClaim(c.Trips, number), ratio(n, c.Trips, number), ratio(c.TripSeconds, c.Trips, formatSeconds), perClaim(c.RPCs, number), ratio(n, c.RPCs, number),
-			perClaim(c.NetworkIn, report.Bytes), perClaim(c.NetworkOut, report.Bytes), perClaim(c.Written, report.Bytes), ratio(c.Skipped, c.Skipped+c.Read, report.Share))
+			perClaim(c.NetworkIn, format.Size), perClaim(c.NetworkOut, format.Size), perClaim(c.Written, format.Size), ratio(c.Skipped, c.Skipped+c.Read, report.Share))
 	}
 	if len(t.Rows) == 0 {
 		s.Lead, s.Missing = "", "No claim was answered outside the warm-up."

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/server/internal/plural"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/internal/traffic"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/tenant"
@@ -92,13 +92,13 @@ func restoreMessage(r tenant.Restored) string {
 
 func (c *conditions) failOpenFacts() (facts []string) {
 	if n := c.failOpen.Unprotected; n > 0 {
-		facts = append(facts, fmt.Sprintf("Servers returned UNPROTECTED for %s in the last hour.", plural.Count(n, "claim", "claims")))
+		facts = append(facts, fmt.Sprintf("Servers returned UNPROTECTED for %s in the last hour.", format.Plural(n, "claim", "claims")))
 	}
 	if n := c.failOpen.Reconciled; n > 0 {
-		facts = append(facts, fmt.Sprintf("Clients reported %s in the last hour.", plural.Count(n, "unprotected run", "unprotected runs")))
+		facts = append(facts, fmt.Sprintf("Clients reported %s in the last hour.", format.Plural(n, "unprotected run", "unprotected runs")))
 	}
 	if n := c.journal.Entries; n > 0 {
-		facts = append(facts, fmt.Sprintf("This server's journal has %s to reconcile.", plural.Count(n, "run", "runs")))
+		facts = append(facts, fmt.Sprintf("This server's journal has %s to reconcile.", format.Plural(n, "run", "runs")))
 	}
 	return facts
 }

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/fault"
 	"github.com/warifu/warifu/server/internal/apierr"
-	"github.com/warifu/warifu/server/internal/plural"
 	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/storage"
@@ -207,7 +207,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	if len(errs) > 0 && n.done > 0 {
 		return n, last, fault.New(warifuv1.Reason_REASON_OUTCOME_UNKNOWN, fmt.Sprintf(
 			"%s changed, and the outcome for %d is unknown; retry the request",
-			plural.Count(n.done, "claim was", "claims were"), len(errs))).WithCause(errors.Join(errs...))
+			format.Plural(n.done, "claim was", "claims were"), len(errs))).WithCause(errors.Join(errs...))
 	}
 	return n, last, errors.Join(errs...)
 }

@@ -10,13 +10,13 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
 	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/internal/format"
 )
 
 const backupPollInterval = time.Second
@@ -139,7 +139,7 @@ func printBackup(w io.Writer, b *warifuv1.Backup) {
 	if b.GetState() == warifuv1.BackupState_BACKUP_STATE_WHOLE {
 		output.Row(w, "as of", output.Time(b.GetOf()))
 		output.Row(w, "files", output.Number(int64(b.GetFiles())))
-		output.Row(w, "size", input.FormatSize(float64(b.GetBytes())))
+		output.Row(w, "size", format.Size(float64(b.GetBytes())))
 	}
 }
 
@@ -162,7 +162,7 @@ func newBackupsList(sys *system.System) *cobra.Command {
 			output.Row(w, "BACKUP", "STATE", "AS OF", "FILES", "SIZE")
 			for _, b := range all.GetBackups() {
 				output.Row(w, output.Plain(b.GetName()), output.Enum(b.GetState(), "BACKUP_STATE_"), output.Time(b.GetOf()),
-					output.Number(int64(b.GetFiles())), input.FormatSize(float64(b.GetBytes())))
+					output.Number(int64(b.GetFiles())), format.Size(float64(b.GetBytes())))
 			}
 			if all.GetLastError() != "" {
 				output.Row(w, "the last backup failed: "+output.Plain(all.GetLastError()))

@@ -7,10 +7,10 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 )
 
 func newTenantsUsage(sys *system.System) *cobra.Command {
@@ -57,7 +57,7 @@ func describeMonth(w io.Writer, report *warifuv1.ListMonthlyUsageResponse) {
 			counts[c.GetDecision()] = c.GetCount()
 		}
 		if t.GetPeakStoredBytes() > 0 {
-			peak = input.FormatSize(float64(t.GetPeakStoredBytes()))
+			peak = format.Size(float64(t.GetPeakStoredBytes()))
 		}
 		output.Row(w, output.Plain(report.GetMonth()), output.Number(t.GetTenantId()), output.OrDash(output.Plain(t.GetTenant())),
 			output.YesNo(t.GetDeleted()), output.Number(claims), output.Number(counts["granted"]), output.Number(counts["duplicate"]),

@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 )
 
 // usageBytes is the name of the storage quota in a usage response.
@@ -41,8 +41,8 @@ that responds.`,
 			for _, u := range usage.GetUsage() {
 				used, limit := output.Number(u.GetUsed()), output.Number(u.GetLimit())
 				if u.GetWhat() == usageBytes {
-					used = input.FormatSize(float64(u.GetUsed()))
-					limit += " (" + input.FormatSize(float64(u.GetLimit())) + ")" // keep the exact number too, for pasting into a flag
+					used = format.Size(float64(u.GetUsed()))
+					limit += " (" + format.Size(float64(u.GetLimit())) + ")" // keep the exact number too, for pasting into a flag
 				}
 				if u.GetLimit() <= 0 {
 					limit = "none"
@@ -54,7 +54,7 @@ that responds.`,
 			for _, u := range usage.GetConsumers() {
 				name := cmp.Or(output.Plain(u.GetConsumer()), "(others)")
 				output.Row(w, name, output.Number(u.GetRetainedKeys()), output.Number(u.GetLiveLeases()), output.Number(u.GetInDoubt()),
-					input.FormatSize(float64(u.GetStoredBytes())))
+					format.Size(float64(u.GetStoredBytes())))
 			}
 			output.Row(w, "")
 			output.Row(w, "counted at "+output.Time(usage.GetCountedAt()))

@@ -16,6 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/pagetoken"
@@ -59,7 +60,7 @@ func (c *Config) validateServing() error {
 		errs.addf("tls_client_ca_file", "requires tls_cert_file and tls_key_file")
 	}
 	if c.JournalSize < journal.BytesMin {
-		errs.addf("journal_size", "must be at least %s", input.FormatSize(journal.BytesMin))
+		errs.addf("journal_size", "must be at least %s", format.Size(journal.BytesMin))
 	}
 	if c.JournalGrace < time.Second {
 		errs.addf("journal_grace", "must be at least 1s, not %v", c.JournalGrace)

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/storage/sqlstore"
 )
 
@@ -58,10 +58,10 @@ func (c *Config) validateStore(parse targetParser) error {
 	errs.choose("on_history_loss", &c.OnHistoryLoss, HistoryLossMark, HistoryLossAlert)
 	errs.choose("filter", &c.Filter, FilterOn, FilterOff)
 	if c.FilterMemory < filterMemoryMin || c.FilterMemory > filterMemoryMax {
-		errs.addf("filter_memory", "must be between 1 MiB and 64 GiB, not %s", input.FormatSize(float64(c.FilterMemory)))
+		errs.addf("filter_memory", "must be between 1 MiB and 64 GiB, not %s", format.Size(float64(c.FilterMemory)))
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < memoryLimitMin {
-		errs.addf("memory_limit", "must be 0 or at least 128 MiB, not %s", input.FormatSize(float64(c.MemoryLimit)))
+		errs.addf("memory_limit", "must be 0 or at least 128 MiB, not %s", format.Size(float64(c.MemoryLimit)))
 	}
 	return errors.Join(errs...)
 }

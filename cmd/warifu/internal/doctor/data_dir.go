@@ -11,8 +11,8 @@ import (
 	engine "github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/storage/pebble"
 )
 
@@ -99,7 +99,7 @@ func checkFreeSpace(dir string) checkResult {
 	if err != nil {
 		return checkResult{"space", statusFail, err.Error()}
 	}
-	detail := input.FormatSize(float64(usage.AvailBytes)) + " free of " + input.FormatSize(float64(usage.TotalBytes))
+	detail := format.Size(float64(usage.AvailBytes)) + " free of " + format.Size(float64(usage.TotalBytes))
 	if usage.AvailBytes < freeBytesWarn {
 		return checkResult{"space", statusWarn, detail + "; the server rejects new claims when space runs out"}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 	"github.com/warifu/warifu/loadtest/scenario"
@@ -81,7 +82,7 @@ func (d *progressDisplay) lines(p *loadrun.Progress, seconds float64, cores stri
 	rate := func(n int64) string { return loadreport.Number(float64(n) / seconds) }
 	server := "server: no metrics"
 	if p.Usage != nil {
-		server = fmt.Sprintf("server %s cores, %s, %s records", cores, loadreport.Bytes(p.Usage.Memory), loadreport.Number(p.Usage.Records))
+		server = fmt.Sprintf("server %s cores, %s, %s records", cores, format.Size(p.Usage.Memory), loadreport.Number(p.Usage.Records))
 	}
 	decided := cmp.Or(loadreport.Counts(i.Decisions), "no decisions")
 	return []string{

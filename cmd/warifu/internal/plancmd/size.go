@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server"
 )
 
@@ -80,5 +80,5 @@ func scaled(f *warifuv1.PlanFigure) string {
 	if f.GetUnit() != "B" || f.GetValue() < 1024 {
 		return ""
 	}
-	return input.FormatSize(f.GetValue())
+	return format.Size(f.GetValue())
 }

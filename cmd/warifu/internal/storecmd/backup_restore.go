@@ -14,13 +14,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/pebble"
@@ -46,7 +46,7 @@ func (b *backupInfo) print(w io.Writer) {
 	output.Row(w, "backup", b.Dir)
 	output.Row(w, "as of", b.Of.Format(time.RFC3339Nano))
 	output.Row(w, "files", strconv.Itoa(b.Files))
-	output.Row(w, "size", input.FormatSize(float64(b.Bytes)))
+	output.Row(w, "size", format.Size(float64(b.Bytes)))
 }
 
 // dataCommand holds the flags of a command that works on a stopped embedded store.

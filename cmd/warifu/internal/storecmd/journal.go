@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/cmdline"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -133,7 +133,7 @@ func newJournalStatus(sys *system.System) *cobra.Command {
 			output.Row(out, "entries", fmt.Sprint(s.Entries))
 			output.Row(out, "oldest", output.OrDash(s.Oldest))
 			output.Row(out, "files", fmt.Sprint(s.Files))
-			output.Row(out, "size", input.FormatSize(float64(s.Bytes))+" of "+input.FormatSize(float64(s.BytesMax)))
+			output.Row(out, "size", format.Size(float64(s.Bytes))+" of "+format.Size(float64(s.BytesMax)))
 		})
 	}
 	return cmd

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/config"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
@@ -18,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/storage"
 )
 
@@ -133,7 +133,7 @@ func (r *copyReport) table(w io.Writer) {
 		output.Row(w, "resumed at record", output.Number(r.ResumedAt))
 	}
 	output.Row(w, "records", output.Number(v.Records))
-	output.Row(w, "results", input.FormatSize(float64(v.ResultBytes)))
+	output.Row(w, "results", format.Size(float64(v.ResultBytes)))
 	output.Row(w, "registry rows", output.Number(v.RegistryRows))
 	output.Row(w, "audit entries", output.Number(v.AuditEntries))
 	output.Row(w, "activity rows", output.Number(v.ActivityRows))
