@@ -2,8 +2,7 @@
 // The Warifu server and client use it for their journals, which record the handlers that
 // ran without deduplication during an outage.
 //
-// The exported names must stay compatible, because sdk/go/filelog aliases them. Later releases
-// read the files of earlier ones.
+// The files outlive an upgrade, so every format version must stay readable.
 //
 // # Guarantees
 //

@@ -66,8 +66,7 @@ var importRules = []importRule{
 	// Shared utilities depend on no other layer.
 	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
 	{packages: []string{"internal/poll", "internal/subprocess"}, allowed: []string{"internal/backoff", "internal/poll"}, stdlibOnly: true, forbidden: []string{"testing"}},
-	{packages: []string{"sdk/go/backoff", "sdk/go/breaker"}, allowed: []string{"internal/backoff", "internal/breaker"}, stdlibOnly: true},
-	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/filelog", "sdk/go/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"internal/filelog", "internal/filelog/*"}, stdlibOnly: true},
+	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"internal/filelog", "internal/filelog/*"}, stdlibOnly: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, allowed: []string{"sdk/go/internal/eventcache"}, stdlibOnly: true},
 	// The client's lower layers import only downwards, and never the client.
 	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, allowed: []string{"internal/backoff", "internal/deadline", "internal/shutdown"}, stdlibOnly: true},
@@ -189,7 +188,7 @@ func TestImportRulesRejectKnownViolations(t *testing.T) {
 		{"storage/pebble", module + "/storage/bloom"},
 		{"server/arbiter", "connectrpc.com/connect/v2"},
 		{"server", module + "/storage/pebble"},
-		{"server", module + "/loadtest/capacity"},
+		{"server", module + "/loadtest/report"},
 		{"retention/sweep", module + "/storage/pebble"},
 		{"retention/capacity/model", module + "/loadtest/report"},
 		{"server/tenant", module + "/sdk/go"},
