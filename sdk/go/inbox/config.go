@@ -31,10 +31,6 @@ type Config struct {
 	// audit row or an outbox event. By default they are undone. Inboxes with and without it can
 	// share a table.
 	KeepRejectedWrites bool
-	// UndoRejected has no effect.
-	//
-	// Deprecated: The changes of a handler that rejects its event are undone by default.
-	UndoRejected bool
 	// Attempts is how many times [Run] tries a transaction, from 1 to 100. Default: 10.
 	Attempts int
 	// SweepEvery is the interval between the sweeps of RunSweeper. Default: 1 minute.
@@ -82,7 +78,6 @@ func (c *Config) validate() error {
 		"Retention %s is shorter than the redelivery window of %s, so a late redelivery would run again", c.Retention, c.RedeliveryWindow)
 	add(c.Retention <= 2*windowMax, "Retention %s must be at most 800d", c.Retention)
 	add(c.MaxBody >= 1 && c.MaxBody <= maxBodyMax, "MaxBody %d must be between 1 and %d bytes", c.MaxBody, maxBodyMax)
-	add(!c.KeepRejectedWrites || !c.UndoRejected, "KeepRejectedWrites contradicts UndoRejected; remove UndoRejected")
 	add(c.Attempts >= 1 && c.Attempts <= attemptsMax, "Attempts %d must be between 1 and %d", c.Attempts, attemptsMax)
 	add(c.SweepEvery >= time.Millisecond, "SweepEvery %s must be at least 1ms", c.SweepEvery)
 	add(c.SweepBatch >= 1 && c.SweepBatch <= sweepBatchMax, "SweepBatch %d must be between 1 and %d", c.SweepBatch, sweepBatchMax)

@@ -19,7 +19,6 @@ func TestNewReportsEveryInvalidSetting(t *testing.T) {
 		wantErrors []string
 	}{
 		{inbox.Config{}, []string{"RedeliveryWindow 0s"}},
-		{inbox.Config{KeepRejectedWrites: true, UndoRejected: true}, []string{"remove UndoRejected"}},
 		{inbox.Config{RedeliveryWindow: 401 * 24 * time.Hour}, []string{"RedeliveryWindow", "Retention"}},
 		{inbox.Config{RedeliveryWindow: 4 * time.Hour, Retention: 4*time.Hour - 1}, []string{"shorter than the redelivery window of 4h"}},
 		{

@@ -29,8 +29,6 @@ export interface InboxConfig {
    * are undone. Inboxes with and without it can share a table.
    */
   readonly keepRejectedWrites?: boolean;
-  /** @deprecated The opposite of `keepRejectedWrites`, which overrides it. */
-  readonly undoRejected?: boolean;
   /** The maximum number of times that `inbox.run` tries a transaction: 1-100. Default: 10. */
   readonly attempts?: number;
   /** The delay between rounds of `inbox.runSweeper`, which deletes expired records. Default: 60,000. */
@@ -77,8 +75,7 @@ export function settingsOf(c: InboxConfig): Settings {
     redeliveryWindowMs: c.redeliveryWindowMs,
     retentionMs: c.retentionMs ?? 2 * c.redeliveryWindowMs,
     maxBody: c.maxBody ?? 256 << 10,
-    // eslint-disable-next-line @typescript-eslint/no-deprecated -- an explicit false asks to keep the writes
-    keepRejectedWrites: c.keepRejectedWrites ?? c.undoRejected === false,
+    keepRejectedWrites: c.keepRejectedWrites ?? false,
     attempts: c.attempts ?? 10,
     sweepEveryMs: c.sweepEveryMs ?? 60_000,
     sweepBatch: c.sweepBatch ?? 500,

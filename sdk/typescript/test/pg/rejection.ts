@@ -22,8 +22,6 @@ export function rejectionTests(open: OpenShop): void {
   test.each([
     [{}, 100],
     [{ keepRejectedWrites: true }, 94],
-    [{ undoRejected: true }, 100],
-    [{ undoRejected: false }, 94],
   ])("with the options %o, two rejected events leave %d", async (options, left) => {
     const shop = await open();
     const inbox = newInbox({ ...options, attempts: 1 }); // storing the rejection is not a retry
