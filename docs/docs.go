@@ -7,5 +7,5 @@ import "embed"
 // Files holds the pages and the images they use. A test in server/docs fails if a directory is
 // missing from this list.
 //
-//go:embed README.md moved.txt start build operate reference runbooks design images/event-history.png images/performance.svg
+//go:embed README.md start build operate reference runbooks design images/event-history.png images/performance.svg
 var Files embed.FS

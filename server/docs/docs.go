@@ -29,7 +29,7 @@ const (
 type Config struct {
 	// Pages holds Markdown, PNG and SVG files. The top README.md defines the navigation: its headings
 	// are the sections and its links are the entries. A subdirectory's README.md lists that directory's
-	// pages. An optional moved.txt lists a former and a current path on each line, for redirects.
+	// pages.
 	Pages fs.FS
 	// OpenAPI is served as openapi.json below Path.
 	OpenAPI []byte
@@ -44,7 +44,6 @@ type Site struct {
 	layout *layout
 	pages  []*page // in the order of the navigation
 	files  map[string]*static.File
-	moved  map[string]string // from former URL paths to current ones
 	base   string
 }
 
@@ -64,9 +63,6 @@ func New(cfg Config) (*Site, error) {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	if s.layout, err = newLayout(s.base, cfg.Version, contents); err != nil {
-		return nil, fmt.Errorf("docs: %w", err)
-	}
-	if s.moved, err = readRedirects(cfg.Pages, pages); err != nil {
 		return nil, fmt.Errorf("docs: %w", err)
 	}
 	s.pages = contents.pages()
@@ -155,8 +151,6 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.search(w, r)
 	case f != nil:
 		f.ServeHTTP(w, r)
-	case s.moved[name] != "":
-		http.Redirect(w, r, s.base+s.moved[name], http.StatusMovedPermanently)
 	case name != "" && s.files[name+"/"] != nil:
 		http.Redirect(w, r, s.base+name+"/", http.StatusMovedPermanently) //nolint:gosec // the target is a known page of this site
 	default:

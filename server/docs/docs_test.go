@@ -94,9 +94,6 @@ func TestNewReportsInvalidPagesByName(t *testing.T) {
 		{"unlisted page", "c.md", "# C\n", "no README.md lists c.md"},
 		{"unlisted page in a directory", "dir/c.md", "# C\n", "no README.md lists dir/c.md"},
 		{"index without a list", "README.md", "# Home\n\n[A](a.md) [B](dir/README.md)\n", "no README.md lists a.md"},
-		{"a redirect", "moved.txt", "# former, current\nold.md dir/d.md\n", ""},
-		{"a redirect to a missing page", "moved.txt", "old.md x.md\n", `moved.txt: "old.md x.md"`},
-		{"a redirect of a current page", "moved.txt", "a.md dir/d.md\n", `moved.txt: "a.md dir/d.md"`},
 		{"index as a table", "README.md", "# Home\n\n## Part\n\n| page |\n|---|\n| [A](a.md) |\n| [B](dir) |\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
