@@ -80,14 +80,12 @@ func TestChildExitsWhenItsParentDoes(t *testing.T) {
 	}
 }
 
-// -only takes experiment names, short IDs such as P7, and groups such as W and summary.
+// -only takes experiment names and the group summary.
 func TestOptionsSelectExperimentsAndRejectInvalidValues(t *testing.T) {
 	t.Parallel()
 	for only, want := range map[string]string{
 		"":            experimentNames(),
 		"sweep,fleet": "fleet, sweep",
-		"P7,P6":       "bloom-filter, sweep",
-		"W":           "postgres, postgres-serial, embedded, embedded-serial, storage-size, embedded-light, list, large-store, list-sql",
 		"summary":     "production, production-typescript, production-traefik, fleet-full, postgres, postgres-serial, typescript-serial, typescript-light, typescript-postgres, fleet, fleet-tenants, fleet-nginx, fleet-far, embedded, embedded-serial, fleet-embedded, storage-size",
 	} {
 		o, err := parseOptions([]string{"-only", only}, &bytes.Buffer{})

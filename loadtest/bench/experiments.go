@@ -25,22 +25,13 @@ const (
 // experiment is a benchmark that -only can select by name.
 type experiment struct {
 	name  string
-	alias string // the name in earlier releases
 	title string // set if docs/reference/performance.md has the experiment's figures
 	build builder
 }
 
 // matches reports whether an element of -only selects the experiment.
 func (e experiment) matches(pattern string) bool {
-	switch pattern {
-	case "":
-		return false
-	case "summary":
-		return e.title != ""
-	case "W": // a group in earlier releases
-		return strings.HasPrefix(e.alias, pattern)
-	}
-	return pattern == e.name || pattern == e.alias
+	return pattern == e.name || pattern == "summary" && e.title != ""
 }
 
 func experimentNames() string {
@@ -70,11 +61,11 @@ var experiments = []experiment{
 		build: fullStore{workload: smallWorkers, callers: callersFleet, tenants: 1, minRate: 0.9, maxCPU: 0.45}.build,
 	},
 	{
-		name: "postgres", alias: "W3", title: "PostgreSQL, one client, 64 callers",
+		name: "postgres", title: "PostgreSQL, one client, 64 callers",
 		build: wholeJob{store: postgreSQL, callers: callersSQL, minRate: 2.2}.build,
 	},
 	{
-		name: "postgres-serial", alias: "W4", title: "PostgreSQL, one caller",
+		name: "postgres-serial", title: "PostgreSQL, one caller",
 		build: wholeJob{store: postgreSQL, callers: 1, minRate: 0.55}.build,
 	},
 	{
@@ -106,11 +97,11 @@ var experiments = []experiment{
 		build: wholeJob{store: postgreSQL, callers: callersFleet, workload: slowHandlers, databaseDelay: 10 * time.Millisecond, minRate: 0.85}.build,
 	},
 	{
-		name: "embedded", alias: "W1", title: "Embedded, one client, 256 callers",
+		name: "embedded", title: "Embedded, one client, 256 callers",
 		build: wholeJob{store: embedded, callers: callersSDK, minRate: 1.25, againstRelease: true}.build,
 	},
 	{
-		name: "embedded-serial", alias: "W2-1", title: "Embedded, one caller",
+		name: "embedded-serial", title: "Embedded, one caller",
 		build: wholeJob{store: embedded, callers: 1, minRate: 0.8}.build,
 	},
 	{
@@ -118,22 +109,22 @@ var experiments = []experiment{
 		build: wholeJob{store: embedded, callers: callersFleet, workload: workload{Clients: 64, Consumers: 32}, minRate: 0.5}.build,
 	},
 	{
-		name: "storage-size", alias: "W5", title: "Bytes per event",
+		name: "storage-size", title: "Bytes per event",
 		build: storageSize,
 	},
-	{name: "embedded-light", alias: "W2", build: wholeJob{store: embedded, callers: 16, minRate: 1}.build},
-	{name: "bloom-filter", alias: "P6", build: bloomFilterGain},
-	{name: "sweep", alias: "P7", build: embeddedSweep},
-	{name: "sweep-sql", alias: "P7-sql", build: sqlSweep},
-	{name: "typescript", alias: "P10", build: typeScriptClient},
+	{name: "embedded-light", build: wholeJob{store: embedded, callers: 16, minRate: 1}.build},
+	{name: "bloom-filter", build: bloomFilterGain},
+	{name: "sweep", build: embeddedSweep},
+	{name: "sweep-sql", build: sqlSweep},
+	{name: "typescript", build: typeScriptClient},
 	{name: "fleet-scraped", build: scraping{workload: smallWorkers, callers: callersFleet, tenants: 20, interval: 15 * time.Second}.build},
 	{name: "neighbours", build: neighbours},
 	{name: "locked-rows", build: lockedRows{workload: smallWorkers, callers: callersFleet, tenants: 7}.build},
 	// These run late, because their databases stay up and autovacuum would disturb the others.
-	{name: "list", alias: "W6", build: listScaling(embedded)},
-	{name: "large-store", alias: "W7", build: largeStoreThroughput},
+	{name: "list", build: listScaling(embedded)},
+	{name: "large-store", build: largeStoreThroughput},
 	{name: "embedded-restart", build: embeddedRestart},
-	{name: "list-sql", alias: "W6-sql", build: listScaling(postgreSQL)},
+	{name: "list-sql", build: listScaling(postgreSQL)},
 	// These run last, because they add records to the preloaded stores that earlier experiments
 	// also use.
 	{name: "console", build: consoleQueryScaling(embedded)},

@@ -75,8 +75,6 @@ func parseOptions(args []string, out io.Writer) (*options, error) {
 	flags.StringVar(&o.release, "release", releaseDefault, "commit whose server, Go SDK and nginx configuration production and embedded also measure; empty for none")
 	flags.StringVar(&o.binary, "binary", "", "warifu binary to measure (default: built from this checkout)")
 	flags.StringVar(&o.server, "server-flags", "", "extra flags for every warifu server, separated by spaces")
-	flags.String("tools", "", "deprecated and ignored")
-	flags.Duration("idle", 0, "deprecated and ignored")
 	flags.BoolVar(&o.quick, "quick", false, "run one short round with small stores, to check the setup")
 	flags.StringVar(&o.profile, "profile", "", "directory for CPU profiles, named EXPERIMENT-SIDE-ROUND.{client,server}.pprof")
 	flags.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores, on the disk to measure")

@@ -27,7 +27,6 @@ func buildRelease(ctx context.Context, root, commit string) (*contender, error) 
 // addRelease compares the experiment's first side with a release. The summary shows only the first
 // comparison, so this one appears among the targets alone.
 func addRelease(e *ratio.Experiment, release ratio.Side) {
-	e.Sides = append(e.Sides, repeatShedRounds(release))
-	e.Floors = append(e.Floors, ratio.Floor{ID: e.Name, What: release.Name + ": repeats of a round after shed load", Side: release.Name, Key: repeatedRounds})
+	e.Sides = append(e.Sides, release)
 	e.Comparisons = append(e.Comparisons, ratio.Comparison{ID: e.Name, Unit: "events", Ours: e.Sides[0].Name, Against: release.Name, Budget: regressionBudget})
 }

@@ -32,7 +32,7 @@ func summaryRows(results []*ratio.Result) (rows []summaryRow) {
 func (r *summaryRow) rateRatio() ratio.Spread { return r.Ratio(&r.Comparison) }
 
 // summary renders the tables of docs/reference/performance.md, under that page's headings. Like that
-// page, they have no targets and no earlier release.
+// page, they have no targets and no comparison with -release.
 func summary(results []*ratio.Result) string {
 	var production, rates, cpu, node, sizes [][]string
 	for _, r := range summaryRows(results) {

@@ -51,14 +51,6 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 	return time.Duration(h.h.ValueAtQuantile(q*100)) * unit
 }
 
-// Mean returns the average, or 0 if h is empty.
-func (h *Histogram) Mean() time.Duration {
-	if h.Count() == 0 {
-		return 0
-	}
-	return time.Duration(h.h.Mean() * float64(unit))
-}
-
 // Max returns the longest recorded duration.
 func (h *Histogram) Max() time.Duration { return h.Quantile(1) }
 

@@ -13,8 +13,8 @@ import (
 func TestHistogramIsAccurateToThreeDigitsAndClampsExtremes(t *testing.T) {
 	t.Parallel()
 	var h, empty latency.Histogram
-	if empty.Count() != 0 || empty.Quantile(0.99) != 0 || empty.Mean() != 0 || empty.Max() != 0 {
-		t.Error("an empty histogram has a nonzero count, quantile, mean or maximum")
+	if empty.Count() != 0 || empty.Quantile(0.99) != 0 || empty.Max() != 0 {
+		t.Error("an empty histogram has a nonzero count, quantile or maximum")
 	}
 	empty.Reset()
 	for i := range 1000 {
@@ -30,7 +30,6 @@ func TestHistogramIsAccurateToThreeDigitsAndClampsExtremes(t *testing.T) {
 	near("p99", h.Quantile(0.99), 990*time.Millisecond)
 	near("p99.9", h.Quantile(0.999), 999*time.Millisecond)
 	near("maximum", h.Max(), time.Second)
-	near("mean", h.Mean(), 500500*time.Microsecond)
 	var edges latency.Histogram
 	for _, d := range []time.Duration{-time.Second, 0, time.Nanosecond, 3 * time.Hour, math.MaxInt64} {
 		edges.Record(d)

@@ -1,5 +1,5 @@
 // Package peers provides the baselines for Warifu's benchmarks: do-it-yourself deduplication on
-// Redis, PostgreSQL and NATS, with every write synced to disk.
+// Redis and PostgreSQL, with every write synced to disk.
 package peers
 
 import (
@@ -7,12 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"sync"
 	"time"
 
-	"github.com/redis/rueidis"
-
-	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/process"
 )
 
@@ -41,48 +37,8 @@ func StartRedis(ctx context.Context, dir string) (*process.Process, string, erro
 		return nil, "", err
 	}
 	address := "127.0.0.1:" + port
-	return awaitListening(ctx, p, address)
-}
-
-// awaitListening waits until p accepts connections. On failure it stops p, which would otherwise disturb the
-// next measurement.
-func awaitListening(ctx context.Context, p *process.Process, address string) (*process.Process, string, error) {
 	if err := p.AwaitTCP(ctx, address); err != nil {
-		return nil, "", errors.Join(err, p.Stop())
+		return nil, "", errors.Join(err, p.Stop()) // it would disturb the next measurement
 	}
 	return p, address, nil
-}
-
-// RedisClaims returns an operation that runs SET NX with a TTL, and a function that closes the
-// client. Each caller gets a connection, so that Redis can cover concurrent claims with one disk
-// sync.
-//
-// Deprecated: Use [RedisDo], which also stores a result.
-func RedisClaims(address string, callers int, key func() string) (measure.Op, func() error) {
-	pool := sync.OnceValues(func() (rueidis.Client, error) {
-		client, err := rueidis.NewClient(rueidis.ClientOption{
-			InitAddress: []string{address}, ForceSingleClient: true, DisableCache: true,
-			DisableAutoPipelining: true, BlockingPoolSize: callers,
-		})
-		if client != nil {
-			return client, nil // after a failed connection, the next call connects again
-		}
-		return nil, err
-	})
-	claim := func(ctx context.Context, _ int) (int, error) {
-		client, err := pool()
-		if err == nil {
-			err = client.Do(ctx, client.B().Set().Key(key()).Value("1").Nx().Px(keyTTL).Build()).Error()
-		}
-		if rueidis.IsRedisNil(err) {
-			err = ErrSeen
-		}
-		return 1, err
-	}
-	return claim, func() error {
-		if client, err := pool(); err == nil {
-			client.Close()
-		}
-		return nil
-	}
 }
