@@ -77,7 +77,7 @@ func TestPerClaimCostDoesNotFallBeyondTheMeasuredRate(t *testing.T) {
 	}
 }
 
-// The file is the built-in measurement of an earlier release, which sent only large batches.
+// The file is the measurement of a load test that sent only large batches.
 func TestMeasurementOfOnlyLargeBatchesSizesDiskButNotServers(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/large_batches.json")

@@ -11,7 +11,7 @@ import (
 type Level struct {
 	// Rate is the number of claims per second that were answered in time.
 	Rate float64 `json:"rate"`
-	// Calls is the average number of RPCs per claim. It is 0 in files from earlier releases.
+	// Calls is the average number of RPCs per claim. It is 0 if they were not counted.
 	Calls float64 `json:"calls_per_claim,omitempty"`
 	// P50 is the median latency, measured from each claim's scheduled start.
 	P50 time.Duration `json:"intended_p50"`

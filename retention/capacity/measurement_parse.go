@@ -43,29 +43,18 @@ func ReadMeasurement(text []byte) (*Measurement, error) {
 		From json.RawMessage `json:"from"`
 	}
 	m := &Measurement{}
-	// LowerBound shadows Measurement.KneeLowerBound, to distinguish false from absent.
-	read := struct {
-		*Measurement
-		LowerBound *bool `json:"knee_lower_bound"`
-	}{Measurement: m}
 	err := json.Unmarshal(text, &plan)
 	if err == nil && plan.From != nil {
 		text = plan.From
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &read)
+		err = json.Unmarshal(text, m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMeasurement, err)
 	}
 	if err := m.check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMeasurement, err)
-	}
-	if read.LowerBound != nil {
-		m.KneeLowerBound = *read.LowerBound
-	} else if m.Knee > 0 {
-		m.Doubts = append(m.Doubts, "this file is from an earlier release and does not say whether the ramp reached the knee; "+
-			"the plan assumes that it did and may be too large, so create the file again from the report")
 	}
 	return m, nil
 }

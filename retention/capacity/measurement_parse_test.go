@@ -32,18 +32,13 @@ func TestReferenceMeasurementIsCompleteAndPlansOneServer(t *testing.T) {
 	}
 }
 
-// The knee is the saturation rate: either measured, or only a lower bound. Files of the
-// first release lack knee_lower_bound, and get a caveat (Doubts). In both cases the plan shows a figure
-// of 1,000/s, under a different name.
+// The knee is the saturation rate: either measured, or only a lower bound. In both cases the plan
+// shows a figure of 1,000/s, under a different name.
 func TestReadMeasurementKeepsWhetherTheKneeIsALowerBound(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		field, figure string
-		doubts        int
-	}{
-		{`,"knee_lower_bound":true`, "knee_lower_bound", 0},
-		{`,"knee_lower_bound":false`, "knee_measured", 0},
-		{"", "knee_measured", 1},
+	for _, c := range []struct{ field, figure string }{
+		{`,"knee_lower_bound":true`, "knee_lower_bound"},
+		{`,"knee_lower_bound":false`, "knee_measured"},
 	} {
 		text := `{"points":[{"rate":1000,"calls":1000,"server_cpu":0.1}],"levels":[{"rate":1000}],"rate_most":1000,"cores":2,"knee":1000` + c.field + "}"
 		for range 2 { // the second round reads the plan that the first one wrote
@@ -52,9 +47,9 @@ func TestReadMeasurementKeepsWhetherTheKneeIsALowerBound(t *testing.T) {
 				t.Fatal(err)
 			}
 			p := mustPlan(t, capacity.Demand{Peak: 5000, Retention: time.Hour}, m)
-			if figuresByName(p)[c.figure].Value != 1000 || len(m.Doubts) != c.doubts || (p.VCPUs == 4) != (c.figure == "knee_lower_bound") {
-				t.Errorf("%q: %v vCPU, caveats %q, figure %+v; want %s = 1000, %d caveats, and 4 vCPU only for a lower bound",
-					c.field, p.VCPUs, m.Doubts, figuresByName(p)[c.figure], c.figure, c.doubts)
+			if figuresByName(p)[c.figure].Value != 1000 || (p.VCPUs == 4) != (c.figure == "knee_lower_bound") {
+				t.Errorf("%q: %v vCPU, figure %+v; want %s = 1000, and 4 vCPU only for a lower bound",
+					c.field, p.VCPUs, figuresByName(p)[c.figure], c.figure)
 			}
 			written, err := json.Marshal(p)
 			if err != nil {

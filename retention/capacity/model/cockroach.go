@@ -53,14 +53,6 @@ func CockroachDB() Cockroach {
 	}
 }
 
-// All returns every recommendation, for display.
-func (c *Cockroach) All() []size.Figure {
-	return []size.Figure{
-		c.MemoryPerVCPU, c.StoragePerVCPU, c.IOPSPerVCPU, c.BandwidthPerVCPU, c.ConnectionsPerVCPU,
-		c.VCPUsLeast, c.VCPUsRecommended, c.VCPUsMost, c.NodeBytesMost, c.UtilisationMost,
-	}
-}
-
 // Cluster is a recommended CockroachDB cluster size.
 type Cluster struct {
 	Nodes        int     `json:"nodes"`

@@ -2,7 +2,11 @@
 
 package model
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/warifu/warifu/retention/size"
+)
 
 func TestCockroachRatiosHaveSources(t *testing.T) {
 	t.Parallel()
@@ -12,7 +16,10 @@ func TestCockroachRatiosHaveSources(t *testing.T) {
 		"connections_per_vcpu": 4, "vcpus_per_node_least": 4, "vcpus_per_node_recommended": 8, "vcpus_per_node_most": 64,
 		"storage_per_node_most": 10 << 40, "utilisation_most": 0.8,
 	}
-	for _, f := range c.All() {
+	for _, f := range []size.Figure{
+		c.MemoryPerVCPU, c.StoragePerVCPU, c.IOPSPerVCPU, c.BandwidthPerVCPU, c.ConnectionsPerVCPU,
+		c.VCPUsLeast, c.VCPUsRecommended, c.VCPUsMost, c.NodeBytesMost, c.UtilisationMost,
+	} {
 		if v, ok := want[f.Name]; !ok || v != f.Value || f.Why == "" || f.Source == "" {
 			t.Errorf("figure = %+v, want the value %v with an explanation and a source", f, v)
 		}

@@ -121,11 +121,6 @@ func (c *Cost) setFit(f fit) {
 	c.IdleError, c.ClaimError, c.BatchError = math.Sqrt(f.inverse[0][0]), math.Sqrt(f.inverse[1][1]), math.Sqrt(f.inverse[2][2])
 }
 
-// Cores returns the predicted CPU use at a rate and batch size.
-func (c *Cost) Cores(rate, claimsPerBatch float64) float64 {
-	return c.Idle + rate*(c.Claim+c.Batch/claimsPerBatch)
-}
-
 func (b Batch) of(p *Point) float64 {
 	switch b {
 	case BatchCalls:

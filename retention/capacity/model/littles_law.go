@@ -6,30 +6,6 @@ import (
 	"time"
 )
 
-// InFlight returns the average number of concurrent requests, by Little's law (L = λW). The law
-// holds for any stable system.
-func InFlight(perSecond float64, latency time.Duration) (float64, error) {
-	var errs settingErrors
-	errs.within("rate", perSecond, 0, rateMax)
-	errs.require(latency >= 0 && latency <= latencyMax, "latency", "%v is not within 0-%v", latency, latencyMax)
-	if err := errs.err(); err != nil {
-		return 0, err
-	}
-	return perSecond * latency.Seconds(), nil
-}
-
-// ThroughputAt returns the highest rate possible at a given concurrency and latency. A load
-// generator with too few callers measures this limit instead of the server's.
-func ThroughputAt(inFlight float64, latency time.Duration) (float64, error) {
-	var errs settingErrors
-	errs.within("in_flight", inFlight, 0, rateMax)
-	errs.require(latency > 0 && latency <= latencyMax, "latency", "%v must be above 0 and at most %v", latency, latencyMax)
-	if err := errs.err(); err != nil {
-		return 0, err
-	}
-	return inFlight / latency.Seconds(), nil
-}
-
 // HeadroomDefault is the default for Pool.Headroom. It is a rule of thumb that allows for bursts
 // and slow store calls.
 const HeadroomDefault = 1.5
@@ -67,11 +43,4 @@ func (p Pool) Arithmetic() (string, error) {
 	}
 	return fmt.Sprintf("%.0f store calls/s × %v × %.2f = %d connections",
 		p.TripsPerSecond, p.TripTime.Round(time.Microsecond), cmp.Or(p.Headroom, HeadroomDefault), n), nil
-}
-
-// QueueBound returns the length of the longest queue, at least 1, that drains within the given wait
-// time at the given rate. A longer queue would serve requests after their callers have timed out.
-func QueueBound(perSecond float64, wait time.Duration) (int, error) {
-	n, err := InFlight(perSecond, wait)
-	return max(1, int(n)), err
 }

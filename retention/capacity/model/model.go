@@ -2,9 +2,8 @@
 // saturation rate (the knee), and the cores, connections and bytes needed at other rates. Each fit
 // reports its error, or that the error is unknown. The package uses no clock or I/O.
 //
-// Fits use least squares, with 95 % intervals from Student's t. Sources: N. Gunther, "Guerrilla
-// Capacity Planning", Springer 2007 (Universal Scalability Law); J. Little, "A Proof for the
-// Queuing Formula: L = λW", Operations Research 9(3), 1961.
+// Fits use least squares, with 95 % intervals from Student's t. Connection pools follow J. Little,
+// "A Proof for the Queuing Formula: L = λW", Operations Research 9(3), 1961.
 package model
 
 import (

@@ -86,12 +86,11 @@ func TestModelsReturnAnErrorOrFiniteNumbers(t *testing.T) {
 			number = extreme
 		}
 		points := make([]Point, r.IntN(5))
-		loads := make([]Load, len(points))
 		samples := make([]Sample, len(points))
 		for i := range points {
 			p50 := time.Duration(r.IntN(1e9))
 			points[i] = Point{Offered: number(), Rate: number(), P50: p50, P99: p50 * 3, ServerCPU: number() / 1e3, Calls: number(), Syncs: number()}
-			loads[i], samples[i] = Load{1 + number(), number()}, Sample{number(), number(), r.IntN(2) == 0}
+			samples[i] = Sample{number(), number(), r.IntN(2) == 0}
 		}
 		checkFinite := func(what string, v any, err error) {
 			if err != nil {
@@ -99,17 +98,9 @@ func TestModelsReturnAnErrorOrFiniteNumbers(t *testing.T) {
 			}
 			results++
 			if _, err := json.Marshal(v); err != nil {
-				t.Fatalf("%s of %+v %+v: %v", what, points, loads, err)
+				t.Fatalf("%s of %+v %+v: %v", what, points, samples, err)
 			}
 		}
-		line, err := Linear(points)
-		checkFinite("line", line, err)
-		line, err = LinearFrom(number(), points)
-		checkFinite("line from rest", line, err)
-		u, err := FitUSL(loads)
-		checkFinite("law", u, err)
-		k, err := FindKnee(points, Rule{P50Times: 3})
-		checkFinite("knee", k, err)
 		p, err := Predict(points, Assumption{Cores: number(), ClaimsPerBatchMax: number() * float64(r.IntN(2))})
 		checkFinite("prediction", p, err)
 		if err == nil && !(p.Low <= p.Rate && p.Rate <= p.High && p.Rate > 0) {
@@ -117,12 +108,8 @@ func TestModelsReturnAnErrorOrFiniteNumbers(t *testing.T) {
 		}
 		g, err := FitGrowth(samples)
 		checkFinite("growth", g, err)
-		if err == nil {
-			s, err := g.At(r.Int64N(1e9), 0)
-			checkFinite("stored", s, err)
-		}
 	}
-	if results < 600 {
-		t.Errorf("only %d calls returned a result, want at least 600", results)
+	if results < 200 {
+		t.Errorf("only %d calls returned a result, want at least 200", results)
 	}
 }

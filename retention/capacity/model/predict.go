@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-
-	"github.com/warifu/warifu/retention/size"
 )
 
 // A server's CPU use is modeled as an idle cost, a cost per claim and a cost per batch of claims.
@@ -204,8 +202,6 @@ func (p *Prediction) note(points int) {
 	noteIf(p.Extrapolated > 4, "the rate is %.0f times the highest measured rate", p.Extrapolated)
 }
 
-const unitCores, unitMicroseconds size.Unit = "cores", "µs"
-
 // Arithmetic formats the calculation on one line.
 func (p *Prediction) Arithmetic() string {
 	c := &p.Cost
@@ -215,26 +211,4 @@ func (p *Prediction) Arithmetic() string {
 	}
 	return fmt.Sprintf("(%.2f cores × %.2f − %.3f idle) ÷ (%.2f µs per claim%s) = %.0f claims/s, %.0f to %.0f",
 		p.Assumption.Cores, p.Assumption.Utilisation, c.Idle, c.Claim*1e6, batch, p.Rate, p.Low, p.High)
-}
-
-// Figures lists the prediction's inputs and results, with explanations.
-func (p *Prediction) Figures() []size.Figure {
-	how := "assumed, because the fit has no residuals"
-	if p.Measured {
-		how = "95 % interval from the residuals"
-	}
-	c := &p.Cost
-	const run = "measured in the run"
-	return []size.Figure{
-		{Name: "cores", Value: p.Assumption.Cores, Unit: unitCores, Why: "cores available to the server", Source: "as given"},
-		{Name: "utilisation", Value: p.Assumption.Utilisation, Why: "CPU utilisation at the knee", Source: "as given, or a rule of thumb"},
-		{Name: "idle_cores", Value: c.Idle, Unit: unitCores, Why: "CPU used by an idle server", Source: run},
-		{Name: "claim_cost", Value: c.Claim * 1e6, Unit: unitMicroseconds, Why: "CPU per claim, excluding the batch cost", Source: run},
-		{Name: "batch_cost", Value: c.Batch * 1e6, Unit: unitMicroseconds, Why: "CPU per batch; batches are " + string(c.By), Source: run},
-		{Name: "claims_per_batch", Value: p.ClaimsPerBatch, Why: "at the knee; " + string(p.Basis), Source: "extrapolated"},
-		{Name: "knee_rate", Value: p.Rate, Unit: size.UnitPerSecond, Why: p.Arithmetic(), Source: "extrapolated"},
-		{Name: "knee_rate_low", Value: p.Low, Unit: size.UnitPerSecond, Why: how + ", with batches no larger than measured",
-			Source: "extrapolated"},
-		{Name: "knee_rate_high", Value: p.High, Unit: size.UnitPerSecond, Why: how, Source: "extrapolated"},
-	}
 }

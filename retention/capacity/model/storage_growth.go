@@ -1,15 +1,10 @@
 package model
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/warifu/warifu/retention/size"
 )
-
-// GrowthSpread is the relative error assumed for a predicted store size when there are too few
-// samples to estimate the error.
-const GrowthSpread = 0.10
 
 // Sample is the store's size at one time during a load test.
 type Sample struct {
@@ -65,42 +60,6 @@ func series(samples []Sample, settled bool) (keys, bytes []float64) {
 		}
 	}
 	return keys, bytes
-}
-
-// Stored is the predicted store size for a key count.
-type Stored struct {
-	Keys int64 `json:"keys"`
-	// Bytes is the estimate, and Low and High are its 95 % prediction interval. If Measured is
-	// false, the interval is ±GrowthSpread instead.
-	Bytes    float64 `json:"bytes"`
-	Low      float64 `json:"low"`
-	High     float64 `json:"high"`
-	Measured bool    `json:"interval_measured"`
-	// Peak is Bytes plus Growth.Swing. For a store larger than the one measured, Peak is too low,
-	// because compactions grow with the store. Multiply Bytes by size.OverheadDefault in that case.
-	Peak   float64     `json:"peak"`
-	Filter size.Filter `json:"filter"`
-	// Extrapolated is the ratio of Keys to the largest key count sampled.
-	Extrapolated float64 `json:"extrapolated"`
-}
-
-// At predicts the store and Bloom filter sizes for a key count. falsePositives defaults to
-// size.FalsePositivesDefault.
-func (g *Growth) At(keys int64, falsePositives float64) (Stored, error) {
-	falsePositives = cmp.Or(falsePositives, size.FalsePositivesDefault)
-	var errs settingErrors
-	errs.require(keys >= 0 && keys <= 1e15, "keys", "%d is not within 0-1e15", keys)
-	errs.within("false_positives", falsePositives, 1e-9, 0.5)
-	if err := errs.err(); err != nil {
-		return Stored{}, err
-	}
-	bytes := max(0, g.Line.At(float64(keys)))
-	s := Stored{Keys: keys, Bytes: bytes, Peak: bytes + g.Swing, Filter: size.FilterOf(keys, falsePositives), Extrapolated: float64(keys) / g.KeysMost}
-	if s.Low, s.High, s.Measured = g.Line.Interval(float64(keys)); !s.Measured {
-		s.Low, s.High = bytes*(1-GrowthSpread), bytes*(1+GrowthSpread)
-	}
-	s.Low = max(0, s.Low)
-	return s, nil
 }
 
 // Record returns the line's slope, in bytes per record, as input for the storage calculator

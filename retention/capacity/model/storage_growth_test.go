@@ -5,8 +5,6 @@ package model
 import (
 	"strings"
 	"testing"
-
-	"github.com/warifu/warifu/retention/size"
 )
 
 // Disk use is a sawtooth, because of flushes and compactions. A settled sample is one
@@ -34,24 +32,16 @@ func TestGrowthFitExtrapolatesSawtoothDiskUse(t *testing.T) {
 		if g.Settled != settled {
 			t.Errorf("settled samples were used: %v, want %v", g.Settled, settled)
 		}
-		s, err := g.At(1_000_000, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantNear(t, "a million keys", s.Bytes, 160e6, 0.10)
-		if !s.Measured || s.Low > s.Bytes || s.High < s.Bytes || s.Filter != size.FilterOf(1_000_000, 0.01) {
-			t.Errorf("estimate = %+v, want a measured interval around it and a filter at the default 1%%", s)
-		}
-		wantNear(t, "extrapolated", s.Extrapolated, 1e6/3e5, 1e-9)
+		bytes := g.Line.At(1_000_000)
+		wantNear(t, "a million keys", bytes, 160e6, 0.10)
 		if settled {
-			wantNear(t, "settled", s.Bytes, 160e6, 0.02)
+			wantNear(t, "settled", bytes, 160e6, 0.02)
 			wantNear(t, "swing", g.Swing, top, 0.15)
-			wantNear(t, "peak", s.Peak, s.Bytes+g.Swing, 1e-9)
 		}
 	}
 }
 
-func TestGrowthFitOfTwoSamplesAssumesA10PercentError(t *testing.T) {
+func TestGrowthFitPrefersSettledSamples(t *testing.T) {
 	t.Parallel()
 	g, err := FitGrowth([]Sample{{Keys: 1000, Bytes: 5e5, Settled: true}, {Keys: 2000, Bytes: 7e5, Settled: true}, {Keys: 2000, Bytes: 9e5}})
 	if err != nil {
@@ -60,16 +50,6 @@ func TestGrowthFitOfTwoSamplesAssumesA10PercentError(t *testing.T) {
 	wantNear(t, "bytes per key", g.Line.Slope, 200, 1e-9)
 	wantNear(t, "fixed bytes", g.Line.Intercept, 3e5, 1e-9)
 	wantNear(t, "swing", g.Swing, 2e5, 1e-9)
-	s, err := g.At(10_000, 1e-3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantNear(t, "bytes", s.Bytes, 2.3e6, 1e-9)
-	wantNear(t, "low", s.Low, 2.3e6*0.9, 1e-9)
-	wantNear(t, "high", s.High, 2.3e6*1.1, 1e-9)
-	if s.Measured || s.Filter != size.FilterOf(10_000, 1e-3) {
-		t.Errorf("estimate = %+v, want an assumed error and a filter at 0.1%%", s)
-	}
 	r := g.Record("embedded")
 	if r.Bytes != g.Line.Slope || r.Store != "embedded" || !strings.Contains(r.Source, "after a flush") || !strings.Contains(r.Source, "(2 samples)") {
 		t.Errorf("record size = %+v, want the slope, the store and a source with 2 samples after a flush", r)
@@ -89,10 +69,4 @@ func TestGrowthFitRejectsInvalidOrShrinkingSamples(t *testing.T) {
 	wantRejectedSettings(t, err, "samples")
 	_, err = FitGrowth([]Sample{{1, 2, true}, {2, 1, true}})
 	wantRejectedSettings(t, err, "samples")
-	g, err := FitGrowth([]Sample{{1, 1, true}, {2, 2, true}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = g.At(-1, nan)
-	wantRejectedSettings(t, err, "keys", "false_positives")
 }
