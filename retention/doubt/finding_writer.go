@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/warifu/warifu/retention/leasejob"
@@ -19,7 +18,8 @@ import (
 // FindingKind is the kind of the finding that reports a consumer's claims in doubt.
 const FindingKind = "in_doubt"
 
-const kindWebhook = "webhook_failed"
+// webhookFinding reports the messages that did not reach the operator's webhook.
+var webhookFinding = findingKey{kind: "webhook_failed"}
 
 const (
 	findingUpdateInterval = 30 * time.Second
@@ -27,9 +27,8 @@ const (
 	findingTriesMax = 3
 	// findingBackoff is how long to stop writing findings when the registry is unavailable. Each
 	// write could wait for a timeout, which would keep the monitor from marking claims as in doubt.
-	findingBackoff    = 5 * time.Second
-	cachedFindingsMax = 10_000
-	findingPagesMax   = 100
+	findingBackoff  = 5 * time.Second
+	findingPagesMax = 100
 )
 
 // findingKey identifies a finding. There is at most one finding per key.
@@ -44,13 +43,12 @@ func (k findingKey) id() registry.ID {
 	return registry.ID(sum[:16])
 }
 
-// details is a finding's payload: a number of claims, and their earliest and latest lease expiry. A
-// Tracker writes the claims that wait now, without Newest. A findingWriter adds up the claims since
-// the finding was opened, and a crash loses its counts of the last few seconds.
+// details is a finding's payload: a number of claims, and their earliest lease expiry. A Tracker
+// writes the claims that wait now. A findingWriter adds up the lost messages since the finding was
+// opened, and a crash loses its counts of the last few seconds.
 type details struct {
 	Count  int64      `json:"count"`
 	Oldest claim.Time `json:"oldest_us,omitempty"`
-	Newest claim.Time `json:"newest_us,omitempty"`
 	Error  string     `json:"error,omitempty"` // the most recent delivery error
 }
 
@@ -59,7 +57,6 @@ func (d details) plus(o details) details {
 	if d.Oldest == 0 || o.Oldest != 0 && o.Oldest < d.Oldest {
 		d.Oldest = o.Oldest
 	}
-	d.Newest = max(d.Newest, o.Newest)
 	d.Error = cmp.Or(o.Error, d.Error)
 	return d
 }
@@ -78,84 +75,52 @@ func (cf *cachedFinding) open() bool {
 	return cf.state == registry.FindingOpen || cf.state == registry.FindingAssigned
 }
 
-// findingWriter batches updates to findings. Only Monitor.Run's goroutine uses it.
+// findingWriter batches updates to webhookFinding. Only Monitor.Run's goroutine uses it.
 type findingWriter struct {
 	registry Registry
 	clock    func() time.Time
 	pause    func(context.Context, time.Duration) error
-	entries  map[findingKey]*cachedFinding
+	cached   cachedFinding
 	retryAt  time.Time // end of the current findingBackoff
 }
 
-// add adds d to a finding's counts. If the finding is new or was resolved, add stores it as open at
-// once. A finding that is already open is written at most once per findingUpdateInterval.
-func (w *findingWriter) add(ctx context.Context, key findingKey, d details, now time.Time) error {
-	cf := w.entries[key]
-	if cf == nil {
-		w.evict()
-		cf = &cachedFinding{}
-		w.entries[key] = cf
-	}
-	cf.pending = cf.pending.plus(d)
-	if cf.open() && now.Sub(cf.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
-		return nil
-	}
-	return w.write(ctx, key, cf, now)
+// add adds d to the finding's counts, and flushes them.
+func (w *findingWriter) add(ctx context.Context, d details, now time.Time) error {
+	w.cached.pending = w.cached.pending.plus(d)
+	return w.flush(ctx, now)
 }
 
-// evict drops findings without pending counts if the cache is full. They are reread on demand.
-func (w *findingWriter) evict() {
-	if len(w.entries) < cachedFindingsMax {
-		return
-	}
-	maps.DeleteFunc(w.entries, func(_ findingKey, cf *cachedFinding) bool { return cf.pending == details{} })
-}
-
-// flush writes the pending counts that are due.
+// flush writes the pending counts if they are due. A new or resolved finding is stored as open at
+// once. One that is already open is written at most once per findingUpdateInterval.
 func (w *findingWriter) flush(ctx context.Context, now time.Time) error {
-	if now.Before(w.retryAt) {
+	if w.cached.open() && now.Sub(w.cached.writtenAt) < findingUpdateInterval || now.Before(w.retryAt) {
 		return nil
 	}
-	return w.writeAll(ctx, now, func(cf *cachedFinding) bool { return !cf.open() || now.Sub(cf.writtenAt) >= findingUpdateInterval })
-}
-
-func (w *findingWriter) flushAll(ctx context.Context, now time.Time) error {
-	return w.writeAll(ctx, now, func(*cachedFinding) bool { return true })
-}
-
-// writeAll writes each finding that has pending counts and for which the callback returns true. It
-// stops at the first registry outage.
-func (w *findingWriter) writeAll(ctx context.Context, now time.Time, due func(*cachedFinding) bool) error {
-	var errs []error
-	for key, cf := range w.entries {
-		if cf.pending == (details{}) || !due(cf) {
-			continue
-		}
-		err := w.write(ctx, key, cf, now)
-		if errs = append(errs, err); isOutage(err) {
-			break
-		}
-	}
-	return errors.Join(errs...)
+	return w.write(ctx, now)
 }
 
 func isOutage(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown)
 }
 
-func (w *findingWriter) write(ctx context.Context, key findingKey, cf *cachedFinding, now time.Time) error {
-	err := w.upsert(ctx, key, cf, now)
+// write stores the pending counts, if there are any.
+func (w *findingWriter) write(ctx context.Context, now time.Time) error {
+	if w.cached.pending == (details{}) {
+		return nil
+	}
+	err := w.upsert(ctx, now)
 	if isOutage(err) {
 		w.retryAt = w.clock().Add(findingBackoff)
 	}
 	return err
 }
 
-// upsert creates, reopens or updates a finding. It drops the finding of a deleted tenant.
-func (w *findingWriter) upsert(ctx context.Context, key findingKey, cf *cachedFinding, now time.Time) error {
+// upsert creates, reopens or updates the finding.
+func (w *findingWriter) upsert(ctx context.Context, now time.Time) error {
+	cf := &w.cached
 	var err error
 	for range findingTriesMax {
-		row, next := cf.row(key)
+		row, next := cf.row()
 		_, err = leasejob.Apply(ctx, w.registry, w.pause, registry.Change{ID: registry.NewID(), Findings: []registry.Write[registry.Finding]{registry.Put(row)}})
 		switch {
 		case err == nil:
@@ -163,19 +128,14 @@ func (w *findingWriter) upsert(ctx context.Context, key findingKey, cf *cachedFi
 			cf.state, cf.assignee, cf.written, cf.pending, cf.writtenAt = row.State, row.Assignee, next, details{}, now
 			return nil
 		case errors.Is(err, registry.ErrInvalid): // the row is unreadable and blocks writes until deleted
-			delete(w.entries, key)
+			*cf = cachedFinding{}
 			return fmt.Errorf("write a finding: %w", err)
 		case !errors.Is(err, registry.ErrConflict):
 			return fmt.Errorf("write a finding: %w", err)
 		}
-		known := cf.Version
-		found, err := w.find(ctx, key)
+		found, err := w.find(ctx)
 		if err != nil {
 			return err
-		}
-		if found == nil && known == 0 { // an insert conflicted although no such finding exists, so the tenant was deleted
-			delete(w.entries, key)
-			return nil
 		}
 		cf.setStored(found)
 	}
@@ -183,8 +143,8 @@ func (w *findingWriter) upsert(ctx context.Context, key findingKey, cf *cachedFi
 }
 
 // row returns the finding to write, and its details including the pending counts.
-func (cf *cachedFinding) row(key findingKey) (registry.Finding, details) {
-	f := registry.Finding{Head: cf.Head, ID: key.id(), Tenant: key.tenant, Kind: key.kind, Consumer: key.consumer, State: registry.FindingOpen}
+func (cf *cachedFinding) row() (registry.Finding, details) {
+	f := registry.Finding{Head: cf.Head, ID: webhookFinding.id(), Kind: webhookFinding.kind, State: registry.FindingOpen}
 	next := cf.pending
 	if cf.open() {
 		f.State, f.Assignee, next = cf.state, cf.assignee, cf.written.plus(cf.pending)
@@ -208,18 +168,15 @@ func (cf *cachedFinding) setStored(f *registry.Finding) {
 	}
 }
 
-func (w *findingWriter) find(ctx context.Context, key findingKey) (*registry.Finding, error) {
+func (w *findingWriter) find(ctx context.Context) (*registry.Finding, error) {
 	q := registry.FindingQuery{Scope: registry.Platform(), Limit: registry.PageMax}
-	if key.tenant != 0 {
-		q.Scope = registry.Of(key.tenant)
-	}
 	for range findingPagesMax {
 		page, err := w.registry.Findings(ctx, q)
 		if err != nil {
 			return nil, fmt.Errorf("look up a finding: %w", err)
 		}
 		for i := range page.Findings {
-			if page.Findings[i].ID == key.id() {
+			if page.Findings[i].ID == webhookFinding.id() {
 				return &page.Findings[i], nil
 			}
 		}

@@ -17,7 +17,7 @@ import (
 // logLinesMax limits the claims per batch that are logged individually.
 const logLinesMax = 20
 
-// markAndNotify marks records as in doubt, raises findings and queues webhook messages. It skips
+// markAndNotify marks records as in doubt and queues webhook messages. It skips
 // records that have changed since they were read. It is safe to retry: the outbox lists the records
 // that a failed call may have marked, so their messages are still sent.
 func (sm *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) error {
@@ -42,7 +42,7 @@ func (sm *shardMonitor) markAndNotify(ctx context.Context, due []claim.Record) e
 	return nil
 }
 
-// prepareBatch selects the next batch of records, saves it in the outbox and raises its findings.
+// prepareBatch selects the next batch of records and saves it in the outbox.
 // It may reorder the given slice, so that the batch is a prefix of it. s is the batch's outbox
 // slot, or nil if no webhook messages will be sent.
 func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (batch []claim.Record, s *slot, err error) {
@@ -64,29 +64,7 @@ func (sm *shardMonitor) prepareBatch(ctx context.Context, due []claim.Record) (b
 			}
 		}
 	}
-	if sm.cfg.Tracker == nil {
-		sm.raiseFindings(ctx, batch)
-	}
 	return batch, s, nil
-}
-
-func (sm *shardMonitor) raiseFindings(ctx context.Context, batch []claim.Record) {
-	at := sm.cfg.Clock()
-	for key, n := range countByFinding(batch) {
-		if err := sm.findings.add(ctx, key, n, at); err != nil { // the finding stays buffered and is written later
-			sm.logFailure(ctx, "raise a finding", err)
-		}
-	}
-}
-
-func countByFinding(records []claim.Record) map[findingKey]details {
-	sums := map[findingKey]details{}
-	for i := range records {
-		r := &records[i]
-		key := findingKey{FindingKind, r.Key.Tenant, r.Key.Consumer}
-		sums[key] = sums[key].plus(details{Count: 1, Oldest: r.LeaseUntil, Newest: r.LeaseUntil})
-	}
-	return sums
 }
 
 // markInDoubt updates the store. It returns the records that are now in doubt, including any that

@@ -105,8 +105,7 @@ type Config struct {
 	EventIDs bool
 	// OnPut, if set, is called after n claims of a tenant are marked as in doubt.
 	OnPut func(tenant claim.TenantID, n int64)
-	// Tracker, if set, keeps the in_doubt findings. Without one, the Monitor raises them itself and
-	// nothing closes them. The caller must run it.
+	// Tracker, if set, keeps the in_doubt findings. The caller must run it.
 	Tracker *Tracker
 	// Logger may be nil.
 	Logger *slog.Logger
@@ -163,7 +162,7 @@ func New(cfg Config) (*Monitor, error) {
 		return nil, fmt.Errorf("lease monitor: %w", err)
 	}
 	m := &Monitor{cfg: cfg}
-	m.findings = findingWriter{registry: cfg.Registry, clock: cfg.Clock, pause: cfg.Pause, entries: map[findingKey]*cachedFinding{}}
+	m.findings = findingWriter{registry: cfg.Registry, clock: cfg.Clock, pause: cfg.Pause}
 	return m, nil
 }
 

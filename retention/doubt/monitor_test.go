@@ -17,8 +17,8 @@ import (
 
 // A claim in doubt is not granted again until an operator resolves it. The lease monitor polls once
 // a second. It puts an expired lease in doubt under the HOLD policy, or after a grace period at the
-// attempt cap, and records a finding (a problem report for operators). It logs only a hash of the
-// event ID ("hash17" here). Counters.Put is the number of claims that it put in doubt.
+// attempt cap. It logs only a hash of the event ID ("hash17" here). Counters.Put is the number of
+// claims that it put in doubt.
 func TestExpiredLeaseIsPutInDoubtUnderHoldOrAtTheCap(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -49,7 +49,6 @@ func TestExpiredLeaseIsPutInDoubtUnderHoldOrAtTheCap(t *testing.T) {
 			put := int64(0)
 			if c.want == claim.InDoubt {
 				put = 1
-				w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 1)
 			}
 			if m.Counters().Put != put || w.putInDoubt[1] != put {
 				t.Errorf("counted %d in total and %d for the tenant, want %d", m.Counters().Put, w.putInDoubt[1], put)
@@ -78,7 +77,6 @@ func TestFirstScanFindsLeasesThatExpiredBeforeTheMonitorStarted(t *testing.T) {
 	if m.Counters().Put != 1700 || m.Counters().Shards == 0 {
 		t.Errorf("counters = %+v, want 1700 put in doubt and some shards held", m.Counters())
 	}
-	w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 1700)
 }
 
 func TestMonitorTakesOverShardsOnlyAfterTheirLeasesExpire(t *testing.T) {
@@ -170,47 +168,31 @@ func TestNothingIsPutInDoubtWhileTheClockIsSuspect(t *testing.T) {
 	}
 }
 
-// A new claim in doubt raises the count, keeps the assignee, and reopens a resolved finding.
-func TestEachConsumerHasOneFindingThatCountsItsClaimsInDoubt(t *testing.T) {
+// Another lost message raises the count, keeps the assignee, and reopens a resolved finding.
+func TestOneFindingCountsTheLostWebhookMessages(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	w.runMonitor(t, 2)
-	expireLeases := func(events ...string) {
+	loseMessages := func(events ...string) {
 		for _, e := range events {
 			w.claim(t, request(e, holdPolicy))
 		}
 		w.clock.Advance(lease)
+		w.runMonitor(t, 3, w.withFailingWebhook)
 	}
-	expireLeases("a", "b")
-	w.runMonitor(t, 2)
-	w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 2)
-	expireLeases("c")
-	w.runMonitor(t, 2)
-	f := w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 3)
+	loseMessages("a", "b")
+	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, 2)
+	loseMessages("c")
+	f := w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, 3)
 	f.State, f.Assignee = registry.FindingAssigned, "kim"
 	w.saveFinding(t, f)
-	expireLeases("d")
-	w.runMonitor(t, 2)
-	if f = w.wantOneFinding(t, "in_doubt", registry.FindingAssigned, 4); f.Assignee != "kim" {
+	loseMessages("d")
+	if f = w.wantOneFinding(t, "webhook_failed", registry.FindingAssigned, 4); f.Assignee != "kim" {
 		t.Errorf("assignee = %q, want kim", f.Assignee)
 	}
 	f.State = registry.FindingResolved
 	w.saveFinding(t, f)
-	expireLeases("e")
-	w.runMonitor(t, 2)
-	w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 1)
-
-	other := request("f", holdPolicy)
-	other.Key.Consumer = "ship"
-	w.claim(t, other)
-	unknownTenant := request("g", holdPolicy)
-	unknownTenant.Key.Tenant = 77 // not in the registry, so it gets no finding
-	w.claim(t, unknownTenant)
-	w.clock.Advance(lease)
-	m := w.runMonitor(t, 2)
-	if n := len(w.findings(t, "in_doubt")); n != 2 || m.Counters().Put != 2 || m.Counters().Failures != 0 {
-		t.Errorf("%d findings, counters = %+v; want 2 findings, 2 put in doubt and no failures", n, m.Counters())
-	}
+	loseMessages("e")
+	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, 1)
 }
 
 func (w *fixture) saveFinding(t *testing.T, f registry.Finding) {
@@ -218,24 +200,6 @@ func (w *fixture) saveFinding(t *testing.T, f registry.Finding) {
 	if _, err := w.registry.Apply(t.Context(), registry.Change{ID: registry.ID{0: 8, 1: byte(f.Version)}, Findings: []registry.Write[registry.Finding]{registry.Put(f)}}); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func TestFailedFindingWriteIsRetriedAndDoesNotBlockTheClaim(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	req := request("e", holdPolicy)
-	w.claim(t, req)
-	w.clock.Advance(lease)
-	w.registry.findingWriteErr = storage.ErrDamaged
-	puts := 0
-	w.runMonitor(t, 4, func(c *doubt.Config) {
-		c.OnPut = func(claim.TenantID, int64) { puts++; w.registry.findingWriteErr = nil }
-	})
-	if puts != 1 {
-		t.Errorf("the claim was put in doubt %d times, want once", puts)
-	}
-	w.wantState(t, req.Key, claim.InDoubt)
-	w.wantOneFinding(t, "in_doubt", registry.FindingOpen, 1)
 }
 
 func TestFailedPutInDoubtIsRetriedOnTheNextPoll(t *testing.T) {

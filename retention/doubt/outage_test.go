@@ -33,7 +33,7 @@ func afterEachPoll(f func(n int)) func(*doubt.Config) {
 	}
 }
 
-// The monitor also backs off between finding writes, and writes all findings after the outage.
+// The monitor also backs off between finding writes, and writes the whole count after the outage.
 func TestFindingsOutageDoesNotDelayPuttingClaimsInDoubt(t *testing.T) {
 	t.Parallel()
 	const consumers = 40
@@ -48,7 +48,7 @@ func TestFindingsOutageDoesNotDelayPuttingClaimsInDoubt(t *testing.T) {
 	w.clock.Advance(lease)
 	w.registry.findingWriteErr = storage.ErrUnavailable
 	put, start := 0, w.clock.Now()
-	w.runMonitor(t, 200, func(c *doubt.Config) {
+	w.runMonitor(t, 200, w.withFailingWebhook, func(c *doubt.Config) {
 		c.OnPut = func(_ claim.TenantID, n int64) {
 			if put += int(n); put == consumers && w.clock.Now().Sub(start) > 10*time.Second {
 				t.Errorf("putting all claims in doubt took %v, want at most 10s", w.clock.Now().Sub(start))
@@ -63,9 +63,7 @@ func TestFindingsOutageDoesNotDelayPuttingClaimsInDoubt(t *testing.T) {
 		}
 		w.registry.findingWriteErr = nil
 	}))
-	if n := len(w.findings(t, "in_doubt")); put != consumers || n != consumers {
-		t.Errorf("%d claims in doubt and %d findings, want 40 of each", put, n)
-	}
+	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, consumers)
 }
 
 func TestPendingFindingIsWrittenWhileLeaseScansFail(t *testing.T) {
@@ -75,11 +73,11 @@ func TestPendingFindingIsWrittenWhileLeaseScansFail(t *testing.T) {
 	w.clock.Advance(lease)
 	w.registry.findingWriteErr = storage.ErrDamaged
 	found := 0
-	w.runMonitor(t, 4, afterEachPoll(func(n int) {
-		if w.registry.findingWriteErr = nil; n == 1 {
-			w.store.lapsedErr = storage.ErrUnavailable
+	w.runMonitor(t, 5, w.withFailingWebhook, afterEachPoll(func(n int) {
+		if n == 3 {
+			w.registry.findingWriteErr, w.store.lapsedErr = nil, storage.ErrUnavailable
 		}
-		found = len(w.findings(t, "in_doubt"))
+		found = len(w.findings(t, "webhook_failed"))
 	}))
 	if found != 1 {
 		t.Errorf("%d findings, want 1", found)
@@ -223,8 +221,8 @@ func TestShutdownIsBoundedWhenTheRegistryHangs(t *testing.T) {
 		clock.Advance(lease)
 		w.registry.findingWriteErr = errors.New("not now")
 		var canceledAt time.Time
-		w.runMonitor(t, 2, afterEachPoll(func(n int) {
-			if n == 2 {
+		w.runMonitor(t, 3, w.withFailingWebhook, afterEachPoll(func(n int) {
+			if n == 3 {
 				w.registry.findingWriteErr, reg.hangs, canceledAt = nil, true, time.Now()
 			}
 		}))

@@ -248,7 +248,7 @@ func (m *Monitor) shutdown(ctx context.Context) {
 		errs = append(errs, sm.lease.SaveAndRelease(ctx, sm.encode()))
 		m.shards[i] = nil
 	}
-	errs = append(errs, m.findings.flushAll(ctx, m.cfg.Clock()))
+	errs = append(errs, m.findings.write(ctx, m.cfg.Clock()))
 	if err := errors.Join(errs...); err != nil {
 		m.cfg.Logger.WarnContext(ctx, "lease monitor stopped before releasing all shards or writing all findings; "+
 			"other servers take over when the shard leases expire", "error", err)

@@ -102,7 +102,7 @@ func (f *feed) round(ctx context.Context) (wait time.Duration, err error) {
 	return rest, errors.Join(err, f.save(ctx, now))
 }
 
-// pause also reports a failure, which is all that the clients of earlier releases show.
+// pause also records a failure, so that the status says why and since when nothing is delivered.
 func (f *feed) pause(ctx context.Context, now claim.Time) {
 	f.status.PausedAt, f.status.PausedVersion = now, f.receiver.Webhook.Version
 	f.status.Error = "the receiver responded with status 410, so deliveries are paused until the webhook is resumed or saved again"

@@ -80,7 +80,7 @@ func TestFindingThatWasClosedWhileClaimsWaitReopens(t *testing.T) {
 		c.expireLeases(1, 2)
 		c.startTracker(faults{})
 		f := c.wantFinding(registry.FindingOpen, 2)
-		f.State = registry.FindingResolved // as a server of an earlier release allows
+		f.State = registry.FindingResolved
 		c.saveFinding(t, f)
 		c.wait(oneRound)
 		c.wantFinding(registry.FindingOpen, 2)
@@ -111,26 +111,17 @@ func TestAssigneeLastsUntilTheFindingCloses(t *testing.T) {
 	})
 }
 
-// A monitor without a Tracker acts like an earlier release: it raises the count and never lowers it.
-func TestFindingsOfAnEarlierReleaseAreCorrected(t *testing.T) {
+// A stored finding can count claims that no longer wait, and have fields that are no longer written.
+func TestStoredFindingWithAWrongCountIsCorrected(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(c *cluster) {
-		c.startMonitor(nil)
-		lost := c.expireLeases(1, 3)
-		c.wait(time.Minute)
-		c.swap(claim.ResolveRetry, &lost[0])
-		c.wantFinding(registry.FindingOpen, 3)
-
+		c.expireLeases(1, 2)
 		c.startTracker(faults{})
-		c.wantFinding(registry.FindingOpen, 2)
-		lost = append(lost, c.expireLeases(1, 1)...) // the monitor of the earlier release also counts this one
-		c.wait(time.Minute)
-		c.wantFinding(registry.FindingOpen, 3)
-		for i := range lost[1:] {
-			c.swap(claim.ResolveRetry, &lost[i+1])
-		}
+		f := c.wantFinding(registry.FindingOpen, 2)
+		f.Details = []byte(`{"count":3,"oldest_us":1,"newest_us":2}`)
+		c.saveFinding(t, f)
 		c.wait(oneRound)
-		c.wantFinding(registry.FindingResolved, 0)
+		c.wantFinding(registry.FindingOpen, 2)
 	})
 }
 

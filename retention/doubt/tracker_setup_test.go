@@ -145,7 +145,6 @@ func (c *cluster) startTracker(f faults) *node {
 	return n
 }
 
-// startMonitor starts a lease monitor. Without a Tracker, it writes findings as earlier releases do.
 func (c *cluster) startMonitor(tracker *doubt.Tracker) {
 	m, err := doubt.New(doubt.Config{
 		Store: c.store, Registry: c.registry.Registry, Owner: "monitor", Clock: time.Now, Pause: backoff.Sleep, Tracker: tracker,

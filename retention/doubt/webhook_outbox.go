@@ -245,7 +245,7 @@ func (m *Monitor) recordUndelivered(ctx context.Context, n int64, reason error) 
 	if reason != nil {
 		d.Error = reason.Error() // the webhook package limits the length
 	}
-	if err := m.findings.add(ctx, findingKey{kind: kindWebhook}, d, m.cfg.Clock()); err != nil {
+	if err := m.findings.add(ctx, d, m.cfg.Clock()); err != nil {
 		m.logFailure(ctx, "raise a finding", err)
 	}
 }

@@ -198,15 +198,19 @@ func TestFullOutboxDropsMessagesAndCountsThemInAFinding(t *testing.T) {
 	w.wantOneFinding(t, "webhook_failed", registry.FindingOpen, int(c.Untold))
 }
 
+// withFailingWebhook configures a webhook that loses every message.
+func (w *fixture) withFailingWebhook(c *doubt.Config) {
+	w.withWebhook(c)
+	clock := c.Clock
+	c.Clock = func() time.Time { w.dispatcher.finishAll(errors.New("the receiver answered 500")); return clock() }
+}
+
 func TestUndeliverableMessageBecomesAFinding(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.claim(t, request("e", holdPolicy))
 	w.clock.Advance(lease)
-	m := w.runMonitor(t, 3, w.withWebhook, func(c *doubt.Config) {
-		clock := c.Clock
-		c.Clock = func() time.Time { w.dispatcher.finishAll(errors.New("the receiver answered 500")); return clock() }
-	})
+	m := w.runMonitor(t, 3, w.withFailingWebhook)
 	if m.Counters().Untold != 1 || w.pendingOutboxRows(t) != 0 {
 		t.Errorf("counters = %+v, %d pending outbox rows; want 1 dropped message and no rows", m.Counters(), w.pendingOutboxRows(t))
 	}
