@@ -24,8 +24,7 @@ const (
 // and a normal write sets an expiry at least one redelivery window in the future, so runs skip no
 // such record. A daily full scan finds records that an import or a clock jump put before the point.
 //
-// Older Warifu versions drop these fields when they save a sweep's progress. Losing them is safe,
-// because the next run then starts at the head.
+// Stored progress may lack these fields. That is safe, because the next run then starts at the head.
 type startPoint struct {
 	// After is the expiry at which the current run started, or 0 for a full scan.
 	After claim.Time `json:"after_us,omitempty"`

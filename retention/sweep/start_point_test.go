@@ -200,9 +200,8 @@ func TestFailingHeadPassDoesNotBlockResumedPasses(t *testing.T) {
 	w.wantKeys(t, 0, "an hour later")
 }
 
-// Servers of the previous release drop the progress fields that they do not know,
-// between passes or within one.
-func TestProgressSavedByThePreviousReleaseSkipsNoRecord(t *testing.T) {
+// Stored progress may have no start point, between passes or within one.
+func TestProgressWithoutAStartPointSkipsNoRecord(t *testing.T) {
 	t.Parallel()
 	for _, midPass := range []bool{false, true} {
 		w, _ := fixtureAfterFirstPass(t)

@@ -36,10 +36,6 @@ const (
 	SecretsMax = 2
 	// AttemptTimeout limits one attempt, from DNS lookup to response. Standard Webhooks advises 15 to 30 s.
 	AttemptTimeout = 15 * time.Second
-	// TryMax was the limit of one attempt in version 0.1.0.
-	//
-	// Deprecated: Use AttemptTimeout.
-	TryMax = 10 * time.Second
 	// responseBytesMax is how much of a response is drained, so that the connection can be reused.
 	responseBytesMax = 4 << 10
 )
