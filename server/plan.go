@@ -9,10 +9,6 @@ import (
 // field lists one or more invalid request fields.
 type PlanError = plansvc.PlanError
 
-// PlanSetting is the path of an invalid request field (Field) and how to
-// correct it (Why).
-type PlanSetting = plansvc.PlanSetting
-
 // PlanWindow calculates a redelivery window from a broker's settings, like the RPC of that name but
 // without a server. Its error is a *PlanError.
 func PlanWindow(m *warifuv1.PlanWindowRequest) (*warifuv1.PlanWindowResponse, error) {

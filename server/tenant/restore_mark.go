@@ -127,15 +127,6 @@ func (m *Marks) add(h *registry.Head, params json.RawMessage) {
 	}
 }
 
-// Until returns the At field for a new mark: the later of the given time and the current mark's At.
-// The new mark then also covers the losses of an earlier restore.
-func (m *Marks) Until(at claim.Time) claim.Time {
-	if m.Mark == nil {
-		return at
-	}
-	return max(at, m.Mark.At)
-}
-
 // Next returns an open mark that covers the losses up to at, and those of the current mark.
 func (m *Marks) Next(at, now claim.Time) *RestoreMark {
 	effects, _ := restoremark.Step(m.Mark, &restoremark.Input{Kind: restoremark.Set, At: at, Now: now}) // Set is never refused

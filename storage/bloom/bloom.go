@@ -13,11 +13,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
@@ -37,7 +35,6 @@ const (
 	CapacityDefault       = 1 << 20
 	FalsePositivesDefault = 0.01
 	MemoryDefault         = 64 << 20
-	RetryAfterDefault     = 10 * time.Second
 )
 
 // Config configures a Store. Zero values select the defaults.
@@ -56,12 +53,9 @@ type Config struct {
 	// TenantShareMax is the fraction of the capacity, in (0, 1], that one tenant may use. Its
 	// further keys are not added, so it cannot saturate the filter. Default: 1.
 	TenantShareMax float64
-	// RetryAfter has no effect.
-	RetryAfter time.Duration
 
 	// Filter, if set, replaces the built-in filter. Every key that it may have is read first.
 	Filter Filter
-	Logger *slog.Logger // unused
 }
 
 func (c Config) withDefaults() (Config, error) {
@@ -69,7 +63,6 @@ func (c Config) withDefaults() (Config, error) {
 	c.FalsePositives = cmp.Or(c.FalsePositives, FalsePositivesDefault)
 	c.MemoryMaxBytes = cmp.Or(c.MemoryMaxBytes, MemoryDefault)
 	c.TenantShareMax = cmp.Or(c.TenantShareMax, 1)
-	c.RetryAfter = cmp.Or(c.RetryAfter, RetryAfterDefault)
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -81,7 +74,6 @@ func (c Config) withDefaults() (Config, error) {
 	check(c.FalsePositives > 0 && c.FalsePositives < 1, "FalsePositives %v is not between 0 and 1", c.FalsePositives)
 	check(c.MemoryMaxBytes >= memoryMin, "MemoryMaxBytes %d is below %d", c.MemoryMaxBytes, memoryMin)
 	check(c.TenantShareMax > 0 && c.TenantShareMax <= 1, "TenantShareMax %v must be above 0 and at most 1", c.TenantShareMax)
-	check(c.RetryAfter > 0, "RetryAfter %v is not positive", c.RetryAfter)
 	return c, errors.Join(errs...)
 }
 
@@ -108,12 +100,6 @@ func New(c Config) (*Store, error) {
 		s.builtin = newRotating(c)
 	}
 	return s, nil
-}
-
-// Run returns when ctx ends. The filter has no background work, so calling Run is optional.
-func (s *Store) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return ctx.Err()
 }
 
 // InsertOrGet implements storage.Store. If one of several store calls fails, only its items fail,

@@ -359,20 +359,10 @@ func TestOneTenantFillsOnlyItsShareOfTheFilter(t *testing.T) {
 
 func TestNewNamesEveryInvalidConfigField(t *testing.T) {
 	t.Parallel()
-	_, err := New(Config{Capacity: -1, FalsePositives: 1, MemoryMaxBytes: 1, TenantShareMax: 2, RetryAfter: -1})
-	for _, field := range []string{"Store", "Capacity", "FalsePositives", "MemoryMaxBytes", "TenantShareMax", "RetryAfter"} {
+	_, err := New(Config{Capacity: -1, FalsePositives: 1, MemoryMaxBytes: 1, TenantShareMax: 2})
+	for _, field := range []string{"Store", "Capacity", "FalsePositives", "MemoryMaxBytes", "TenantShareMax"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
 			t.Errorf("%s is not reported: %v", field, err)
 		}
-	}
-}
-
-func TestRunStopsWhenItsContextIsCanceled(t *testing.T) {
-	t.Parallel()
-	b := newFixture(t, nil)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := b.Run(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("Run = %v, want context.Canceled", err)
 	}
 }

@@ -107,20 +107,6 @@ type DataKey struct {
 	Shredded claim.Time `json:"shredded_us,omitempty"` // 0 if not shredded
 }
 
-// Audited returns a copy without wrapped keys and the webhook, for audit entries.
-func (t *Tenant) Audited() Tenant {
-	c := *t
-	c.DataKeys, c.Webhook = AuditedKeys(t.DataKeys), nil
-	return c
-}
-
-// Audited returns a copy without wrapped keys, for audit entries.
-func (c *Consumer) Audited() Consumer {
-	d := *c
-	d.DataKeys = AuditedKeys(c.DataKeys)
-	return d
-}
-
 // AuditedKeys returns copies of keys without their key material. The audit log is permanent, so a
 // key recorded there could never be shredded.
 func AuditedKeys(keys []DataKey) []DataKey {

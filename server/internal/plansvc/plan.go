@@ -56,8 +56,7 @@ func planFault(err error) error {
 	return f
 }
 
-// PlanError lists the invalid settings of a request, at least one. Package
-// server exports it and PlanSetting, so both are public API.
+// PlanError lists the invalid settings of a request, at least one.
 type PlanError struct {
 	Settings []PlanSetting
 }
