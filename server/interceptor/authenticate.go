@@ -35,19 +35,10 @@ var (
 // A valid key is rejected if it lacks the method's scope, if the method needs a tenant and
 // the key has none, or if a suspended tenant starts new work.
 //
-// The optional Throttle counts invalid keys by address. The default is NewThrottle(0).
-func Authenticate(dir *tenant.Directory, failures ...*Throttle) connect.ServerInterceptor {
-	throttle := NewThrottle(0)
-	if len(failures) > 0 {
-		throttle = failures[0]
-	}
-	return AuthenticateNew(dir, throttle, nil)
-}
-
-// AuthenticateNew is like Authenticate, but also accepts a key that another server has just created.
-// Before it rejects a key that may be new, it calls catchUp, which is tenant.Syncer.CatchUp or nil.
+// The throttle counts invalid keys by address. A key that another server has just created is accepted.
+// Before the interceptor rejects a key that may be new, it calls catchUp, which is tenant.Syncer.CatchUp or nil.
 // It does so for a throttled address too, because clients behind a proxy share one.
-func AuthenticateNew(dir *tenant.Directory, throttle *Throttle, catchUp func(context.Context) error) connect.ServerInterceptor {
+func Authenticate(dir *tenant.Directory, throttle *Throttle, catchUp func(context.Context) error) connect.ServerInterceptor {
 	return func(next connect.ServerFunc) connect.ServerFunc {
 		return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 			call := CallFrom(ctx)

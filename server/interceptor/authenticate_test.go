@@ -63,7 +63,7 @@ func newAuthFixture(t *testing.T) *authFixture {
 // call invokes method m from the address peer.
 func (g *authFixture) call(ctx context.Context, m Method, credential, peer string, now time.Time) (*connect.CallInfo, error) {
 	clock := func() time.Time { return now }
-	s := connect.NewServer(RequestID(methodTable(m), clock), Authenticate(g.dir, g.throttle))
+	s := connect.NewServer(RequestID(methodTable(m), clock), Authenticate(g.dir, g.throttle, nil))
 	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
 	info := &connect.CallInfo{PeerAddr: peer}
 	info.RequestHeader().Set(RequestIDHeader, "fixed")

@@ -157,7 +157,7 @@ func TestInterceptorsAllocateAtMostTenTimesPerCall(t *testing.T) {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	s := connect.NewServer(RequestID(m, time.Now), Log(logger, time.Now, nil), measured.Intercept, Recover(logger),
-		Authenticate(tenant.NewDirectory(keys)), Limit(mustNewLimiter(t, 10)), Deadline(time.Minute))
+		Authenticate(tenant.NewDirectory(keys), NewThrottle(0), nil), Limit(mustNewLimiter(t, 10)), Deadline(time.Minute))
 	bare := connect.NewServer()
 	for _, server := range []*connect.Server{s, bare} {
 		server.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
@@ -194,7 +194,7 @@ func BenchmarkInterceptors(b *testing.B) {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	s := connect.NewServer(RequestID(m, time.Now), Log(logger, time.Now, nil), measured.Intercept, Recover(logger),
-		Authenticate(tenant.NewDirectory(keys)), Limit(mustNewLimiter(b, 1000)), Deadline(time.Minute))
+		Authenticate(tenant.NewDirectory(keys), NewThrottle(0), nil), Limit(mustNewLimiter(b, 1000)), Deadline(time.Minute))
 	s.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: okHandler})
 	b.ReportAllocs()
 	for b.Loop() {
