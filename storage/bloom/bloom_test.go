@@ -1,7 +1,6 @@
 package bloom
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"

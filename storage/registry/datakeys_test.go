@@ -75,7 +75,7 @@ func TestPrepareRejectsInvalidDataKeys(t *testing.T) {
 	}
 }
 
-// Audited removes the wrapped keys from a row. Prepare rejects an audit entry that still has one.
+// AuditedKeys removes the wrapped keys. Prepare rejects an audit entry that still has one.
 func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 	t.Parallel()
 	tenant := registry.Tenant{ID: 1, Name: "n", State: registry.TenantActive, DataKeys: []registry.DataKey{aDataKey(3)}}
@@ -97,7 +97,7 @@ func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 		}
 	}
 	if string(tenant.DataKeys[0].Wrapped) != "\x01\x02" || string(consumer.DataKeys[0].Wrapped) != "\x01\x02" {
-		t.Error("Audited has changed the row itself")
+		t.Error("AuditedKeys has changed the row itself")
 	}
 }
 

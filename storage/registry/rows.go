@@ -84,7 +84,7 @@ type Tenant struct {
 	DataKeys []DataKey `json:"data_keys,omitempty"`
 	// GroupBindings are sorted by group.
 	GroupBindings []GroupBinding `json:"group_bindings,omitempty"`
-	// Webhook is nil if the tenant has none. It must not appear in audit entries: see Audited.
+	// Webhook is nil if the tenant has none. It must not appear in audit entries.
 	Webhook *Webhook `json:"webhook,omitempty"`
 }
 
@@ -100,7 +100,7 @@ func (t *Tenant) Purged() bool { return t.State == TenantDeleted && t.Name == Pu
 type DataKey struct {
 	ID uint32 `json:"id"` // unique in its row, and never 0
 	// Wrapped is the key, encrypted with the key-encryption key named KEK. It is empty after
-	// shredding. It must not appear in audit entries: see Audited.
+	// shredding. It must not appear in audit entries: see AuditedKeys.
 	Wrapped  []byte     `json:"wrapped_key,omitempty"`
 	KEK      string     `json:"kek,omitempty"`
 	Created  claim.Time `json:"created_us"`

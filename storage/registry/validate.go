@@ -186,7 +186,7 @@ func (e *AuditEntry) check() error {
 }
 
 // checkAudited keeps wrapped keys out of the audit log. Callers must first strip them by calling
-// the row's Audited method. A JSON string that merely mentions "wrapped_key" passes, because its
+// AuditedKeys. A JSON string that merely mentions "wrapped_key" passes, because its
 // quotes are escaped.
 func checkAudited(field string, doc json.RawMessage) error {
 	var compact bytes.Buffer
