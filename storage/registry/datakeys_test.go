@@ -83,7 +83,7 @@ func TestAuditNeverShowsWrappedKeys(t *testing.T) {
 	for _, c := range []struct {
 		row any
 		ok  bool
-	}{{tenant, false}, {consumer, false}, {registry.AuditedKeys(tenant.DataKeys), true}} {
+	}{{tenant, false}, {consumer, false}, {registry.Consumer{Note: consumer.Note}, true}, {registry.AuditedKeys(tenant.DataKeys), true}} {
 		doc, err := json.MarshalIndent(c.row, "", " ")
 		if err != nil {
 			t.Fatal(err)
