@@ -2,15 +2,14 @@ package tenant
 
 import (
 	"context"
-	"time"
 
 	"github.com/warifu/warifu/storage/registry"
 )
 
 // NewReader wraps r so that Load detects a restore and then returns all rows. Calls to Load must
 // not overlap, and each must pass 0 or the revision returned by the previous one. Detection costs
-// one audit log query whenever the registry has changed. The clock is not used.
-func NewReader(r registry.Registry, _ func() time.Time) registry.Registry {
+// one audit log query whenever the registry has changed.
+func NewReader(r registry.Registry) registry.Registry {
 	return &reader{Registry: r}
 }
 

@@ -162,7 +162,7 @@ func withRestoreFixture(t *testing.T, seed uint64, f func(*restoreFixture)) {
 	t.Helper()
 	notified := &keyCache{}
 	withSyncer(t, func(_ *syncFixture, cfg *SyncConfig) { cfg.OnChange = notified.merge }, func(w *syncFixture) {
-		h := &restoreFixture{syncFixture: w, rng: rand.New(rand.NewPCG(seed, 1)), notified: notified, credentials: map[string]string{}, reader: NewReader(w.registry, time.Now)}
+		h := &restoreFixture{syncFixture: w, rng: rand.New(rand.NewPCG(seed, 1)), notified: notified, credentials: map[string]string{}, reader: NewReader(w.registry)}
 		for range activeKeys {
 			text, k := newKeyRow(0, "read")
 			h.keys, h.credentials[k.ID] = append(h.keys, k), text

@@ -67,7 +67,7 @@ func (d *daemon) openComponents(store *stores.Store, configured *tenant.Table) (
 	}
 	comps.losses = &lossReporter{store: store.Database, alertOnly: d.config.OnHistoryLoss == config.HistoryLossAlert, syncer: comps.syncer, log: d.log}
 	comps.admin = &server.Platform{
-		Registry: tenant.NewReader(store.Registry, d.sys.Now), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
+		Registry: tenant.NewReader(store.Registry), Refresh: comps.syncer.Refresh, Owner: owner, Name: system.HostName(), Pause: backoff.Sleep, Reserved: maxTenantID(configured),
 		Configured:  func(name string) bool { _, ok := configured.Tenant(name); return ok },
 		SweepPeriod: d.config.SweepPeriod, Activity: store.Activity, Consumers: store.Consumers, Eraser: store.Eraser,
 	}
