@@ -2,13 +2,12 @@ package digest
 
 import (
 	"cmp"
+	"encoding/json/jsontext"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/gowebpki/jcs"
 )
 
 // integerMax is the largest safe integer: a float64 represents it and all smaller ones exactly.
@@ -17,7 +16,7 @@ const integerMax = 1<<53 - 1
 // safeIntegerCharsMax is the length up to which an integer cannot exceed integerMax.
 const safeIntegerCharsMax = 15
 
-// canonical writes a document in the form of RFC 8785.
+// canonical writes a document in the form of RFC 8785. jsontext.Value.Canonicalize would round large integers.
 func canonical(root *node, lossless bool) ([]byte, error) {
 	w := writer{lossless: lossless}
 	if err := w.node(root); err != nil {
@@ -129,11 +128,10 @@ func canonicalNumber(text string) (string, Kind) {
 		return "", Integer
 	case err != nil, f == 0 && hasNonzeroDigit(text):
 		return "", Range
+	case f == 0:
+		return "0", "" // AppendFloat would keep the sign of -0
 	}
-	formatted, err := jcs.NumberToJSON(f)
-	if err != nil {
-		return "", Range
-	}
+	formatted := string(jsontext.AppendFloat(make([]byte, 0, 32), f, 64))
 	// Also reject a number such as 1e20, whose canonical form is an unsafe integer. After rounding,
 	// it could equal a different integer that another document writes in digits.
 	if math.Abs(f) > integerMax && !strings.ContainsAny(formatted, ".e") {
@@ -149,22 +147,6 @@ func hasNonzeroDigit(text string) bool {
 	return strings.ContainsAny(mantissa, "123456789")
 }
 
-const hexDigits = "0123456789abcdef"
-
-// shortEscapes maps a byte to the character after the backslash in its two-character escape.
-var shortEscapes = [256]byte{'\b': 'b', '\t': 't', '\n': 'n', '\f': 'f', '\r': 'r', '"': '"', '\\': '\\'}
-
 func (w *writer) str(s string) {
-	w.text = append(w.text, '"')
-	for i := range len(s) {
-		switch c := s[i]; {
-		case shortEscapes[c] != 0:
-			w.text = append(w.text, '\\', shortEscapes[c])
-		case c < ' ':
-			w.text = append(w.text, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&15])
-		default:
-			w.text = append(w.text, c)
-		}
-	}
-	w.text = append(w.text, '"')
+	w.text, _ = jsontext.AppendQuote(w.text, s) // the parser has rejected invalid UTF-8
 }

@@ -7,6 +7,7 @@ import (
 	jsonv2 "encoding/json/v2"
 	"errors"
 	"strings"
+	"sync"
 	"unicode/utf8"
 )
 
@@ -37,23 +38,32 @@ type children struct {
 	values []node
 }
 
-// parser reads one JSON text. Unlike encoding/json, it rejects duplicate keys and invalid UTF-8.
+// parser reads one JSON text. Its decoder rejects duplicate keys, invalid UTF-8 and unpaired surrogates.
 type parser struct {
-	text string
-	pos  int
-	path path
+	decoder jsontext.Decoder
+	input   bytes.Buffer
+	text    string // the document, which nodes share
 
 	fromMarshal bool // json.Marshal produced the text
 }
 
+var parsers = sync.Pool{New: func() any { return new(parser) }}
+
+func (p *parser) reset(document []byte, fromMarshal bool) *parser {
+	p.input, p.text, p.fromMarshal = *bytes.NewBuffer(document), string(document), fromMarshal
+	p.decoder.Reset(&p.input)
+	return p
+}
+
 func parse(document []byte, fromMarshal bool) (node, error) {
-	p := parser{text: string(document), fromMarshal: fromMarshal}
-	root, err := p.value()
+	p, _ := parsers.Get().(*parser)
+	defer func() { parsers.Put(p.reset(nil, false)) }()
+	root, err := p.reset(document, fromMarshal).value()
 	if err != nil {
 		return node{}, err
 	}
-	if p.skipSpace(); p.pos < len(p.text) {
-		return node{}, p.fail(Syntax)
+	if at := p.skipSpace(p.offset()); at < len(p.text) {
+		return node{}, &Error{Kind: Syntax, Offset: at}
 	}
 	return root, nil
 }
@@ -89,153 +99,58 @@ func checkUTF8(v any) error {
 	return invalid
 }
 
-func (p *parser) fail(k Kind) error {
-	return &Error{Kind: k, Pointer: p.path.pointer(), Offset: p.pos}
-}
-
-// peek returns the next byte, or NUL at the end. No token starts with NUL.
-func (p *parser) peek() byte {
-	if p.pos < len(p.text) {
-		return p.text[p.pos]
-	}
-	return 0
-}
-
-func (p *parser) skipSpace() {
-	for p.peek() == ' ' || p.peek() == '\t' || p.peek() == '\n' || p.peek() == '\r' {
-		p.pos++
-	}
-}
-
-// consume skips white space and then c. It reports whether c was there.
-func (p *parser) consume(c byte) bool {
-	p.skipSpace()
-	if p.peek() != c {
-		return false
-	}
-	p.pos++
-	return true
-}
+func (p *parser) offset() int { return int(p.decoder.InputOffset()) }
 
 func (p *parser) value() (node, error) {
-	p.skipSpace()
-	switch c := p.peek(); {
-	case c == '{':
+	next := p.decoder.PeekKind()
+	if next == '{' {
 		return p.container(object, '}')
-	case c == '[':
+	}
+	if next == '[' {
 		return p.container(array, ']')
-	case c == '"':
-		text, err := p.str()
-		return node{kind: str, text: text}, err
-	case c == '-' || c >= '0' && c <= '9':
-		return p.number()
 	}
-	for _, word := range []string{"true", "false", "null"} {
-		if strings.HasPrefix(p.text[p.pos:], word) {
-			p.pos += len(word)
-			return node{kind: literal, text: word}, nil
-		}
+	raw, err := p.decoder.ReadValue()
+	if err != nil {
+		return node{}, p.locate(err)
 	}
-	return node{}, p.fail(Syntax)
+	text := p.text[p.offset()-len(raw) : p.offset()]
+	switch {
+	case next == '"' && !strings.Contains(text, `\`):
+		return node{kind: str, text: text[1 : len(text)-1]}, nil
+	case next == '"':
+		unescaped, _ := jsontext.AppendUnquote(make([]byte, 0, len(raw)), raw) // the decoder has validated it
+		return node{kind: str, text: string(unescaped)}, nil
+	// A document's integers keep their digits. json.Marshal also writes a rounded float64 as digits.
+	case next == '0' && (p.fromMarshal || len(text) <= safeIntegerCharsMax || strings.ContainsAny(text, ".eE")):
+		return node{kind: number, text: text}, nil
+	}
+	return node{kind: literal, text: text}, nil
 }
 
-func (p *parser) container(k kind, end byte) (node, error) {
-	if len(p.path) >= DepthMax {
-		return node{}, p.fail(Depth)
+func (p *parser) container(k kind, end jsontext.Kind) (node, error) {
+	if _, err := p.decoder.ReadToken(); err != nil {
+		return node{}, p.locate(err)
 	}
-	p.pos++
-	n := node{kind: k, children: &children{}}
-	if p.consume(end) {
-		return n, nil
+	if p.decoder.StackDepth() > DepthMax {
+		return node{}, &Error{Kind: Depth, Pointer: string(p.decoder.StackPointer()), Offset: p.offset() - 1}
 	}
-	var seen map[string]bool
-	if k == object {
-		seen = map[string]bool{}
-	}
-	for {
-		token := step{index: len(n.children.values)}
+	c := &children{}
+	for p.decoder.PeekKind() != end {
 		if k == object {
-			var err error
-			if token, err = p.key(seen); err != nil {
+			name, err := p.value() // the decoder accepts only a string here
+			if err != nil {
 				return node{}, err
 			}
-			n.children.names = append(n.children.names, token.name)
+			c.names = append(c.names, name.text)
 		}
-		p.path = append(p.path, token)
 		value, err := p.value()
 		if err != nil {
 			return node{}, err
 		}
-		p.path = p.path[:len(p.path)-1]
-		n.children.values = append(n.children.values, value)
-		if p.consume(end) {
-			return n, nil
-		}
-		if !p.consume(',') {
-			return node{}, p.fail(Syntax)
-		}
+		c.values = append(c.values, value)
 	}
-}
-
-// key reads the name of a member, and the colon.
-func (p *parser) key(seen map[string]bool) (step, error) {
-	if p.skipSpace(); p.peek() != '"' {
-		return step{}, p.fail(Syntax)
+	if _, err := p.decoder.ReadToken(); err != nil {
+		return node{}, p.locate(err)
 	}
-	name, err := p.str()
-	if err != nil {
-		return step{}, err
-	}
-	token := step{name: name, index: -1}
-	if seen[name] {
-		p.path = append(p.path, token)
-		return step{}, p.fail(DuplicateKey)
-	}
-	seen[name] = true
-	if !p.consume(':') {
-		return step{}, p.fail(Syntax)
-	}
-	return token, nil
-}
-
-func (p *parser) number() (node, error) {
-	start := p.pos
-	if p.peek() == '-' {
-		p.pos++
-	}
-	ok := true
-	if p.peek() == '0' {
-		p.pos++
-	} else {
-		ok = p.digits()
-	}
-	if ok && p.peek() == '.' {
-		p.pos++
-		ok = p.digits()
-	}
-	if ok && (p.peek() == 'e' || p.peek() == 'E') {
-		p.pos++
-		if p.peek() == '+' || p.peek() == '-' {
-			p.pos++
-		}
-		ok = p.digits()
-	}
-	if !ok {
-		return node{}, p.fail(Syntax)
-	}
-	text := p.text[start:p.pos]
-	// A document's integers keep their digits. json.Marshal also writes a rounded float64 as digits.
-	if !p.fromMarshal && len(text) > safeIntegerCharsMax && !strings.ContainsAny(text, ".eE") {
-		return node{kind: literal, text: text}, nil
-	}
-	return node{kind: number, text: text}, nil
-}
-
-// digits skips digits, and reports whether there was at least one.
-func (p *parser) digits() bool {
-	start := p.pos
-	for p.peek() >= '0' && p.peek() <= '9' {
-		p.pos++
-	}
-	return p.pos > start
+	return node{kind: k, children: c}, nil
 }

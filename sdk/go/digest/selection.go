@@ -1,6 +1,7 @@
 package digest
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"slices"
@@ -56,15 +57,10 @@ func splitPointer(text string) ([]string, error) {
 	if text == "" || text[0] != '/' || !utf8.ValidString(text) {
 		return nil, fmt.Errorf("pointer %q: must start with / and be UTF-8; leave Include empty for the whole document", text)
 	}
-	names := strings.Split(text[1:], "/")
-	for i, name := range names {
-		plain := strings.NewReplacer("~0", "", "~1", "").Replace(name)
-		if strings.Contains(plain, "~") {
-			return nil, fmt.Errorf("pointer %q: ~ must be followed by 0 or 1", text)
-		}
-		names[i] = strings.NewReplacer("~1", "/", "~0", "~").Replace(name)
+	if strings.Count(text, "~") != strings.Count(text, "~0")+strings.Count(text, "~1") {
+		return nil, fmt.Errorf("pointer %q: ~ must be followed by 0 or 1", text)
 	}
-	return names, nil
+	return slices.Collect(jsontext.Pointer(text).Tokens()), nil
 }
 
 // covers reports whether p equals q or is an ancestor of q.

@@ -4,13 +4,12 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"math"
 	"os"
 	"strconv"
 	"testing"
-
-	"github.com/gowebpki/jcs"
 )
 
 // loadVectors reads a file of sdk/vectors, which all SDKs share. It rejects unknown fields, so
@@ -133,16 +132,22 @@ func wantRejected(t *testing.T, s *Scheme, c *documentCase) {
 	}
 }
 
-// checkCanonical checks that neither Canonical nor an independent implementation changes text.
+// checkCanonical checks that neither Canonical nor the standard library changes text.
 func checkCanonical(t *testing.T, text []byte) {
 	t.Helper()
 	again, err := Canonical(text)
 	if err != nil || !bytes.Equal(again, text) {
 		t.Errorf("canonicalizing again = %s, %v; want the same text", again, err)
 	}
-	if other, err := jcs.Transform(text); !hasUnsafeInteger(text) && (err != nil || !bytes.Equal(other, text)) {
-		t.Errorf("jcs.Transform = %s, %v; want the same text", other, err)
+	if other, err := rfc8785(text); !hasUnsafeInteger(text) && (err != nil || !bytes.Equal(other, text)) {
+		t.Errorf("rfc8785 = %s, %v; want the same text", other, err)
 	}
+}
+
+func rfc8785(document []byte) ([]byte, error) {
+	text := jsontext.Value(document).Clone()
+	err := text.Canonicalize()
+	return text, err
 }
 
 // hasUnsafeInteger reports whether a document has an integer that RFC 8785 would round.
@@ -202,11 +207,7 @@ func TestNumberFormattingMatchesRFC8785(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := math.Float64frombits(bits)
-		text, err := jcs.NumberToJSON(f)
-		if (err != nil) != (c.Error == "NOT_FINITE") || err == nil && text != c.Text {
-			t.Errorf("%s is written %s, want %s: %v", c.Bits, text, c.Text, err)
-		}
-		if err != nil {
+		if c.Error == "NOT_FINITE" { // JSON cannot express it
 			continue
 		}
 		// Parse both the shortest and the full decimal form of the double.
