@@ -4,8 +4,11 @@ package jsonptr
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -21,21 +24,10 @@ func Parse(pointer string) ([]string, error) {
 	if !strings.HasPrefix(pointer, "/") {
 		return nil, fmt.Errorf("JSON pointer %q must start with a slash", pointer)
 	}
-	path := strings.Split(pointer[1:], "/")
-	for i, name := range path {
-		for rest := name; ; {
-			_, after, found := strings.Cut(rest, "~")
-			if !found {
-				break
-			}
-			if after == "" || after[0] != '0' && after[0] != '1' {
-				return nil, fmt.Errorf("JSON pointer %q: ~ must be followed by 0 or 1", pointer)
-			}
-			rest = after
-		}
-		path[i] = strings.NewReplacer("~1", "/", "~0", "~").Replace(name)
+	if strings.Count(pointer, "~") != strings.Count(pointer, "~0")+strings.Count(pointer, "~1") {
+		return nil, fmt.Errorf("JSON pointer %q: ~ must be followed by 0 or 1", pointer)
 	}
-	return path, nil
+	return slices.Collect(jsontext.Pointer(pointer).Tokens()), nil
 }
 
 // TrimBOM removes the UTF-8 byte order mark, which some .NET and Windows clients send.
@@ -44,14 +36,23 @@ func TrimBOM(body []byte) []byte { return bytes.TrimPrefix(body, []byte("\xef\xb
 // Lookup returns the value at path: a string, json.Number, bool, nil, map or slice. Member names
 // are case-sensitive. A duplicate of a member on the path is an error.
 func Lookup(body []byte, path []string) (value any, found bool, err error) {
-	body = TrimBOM(body)
-	if !utf8.Valid(body) || !json.Valid(body) {
+	raw := TrimBOM(body)
+	if !valid(raw) {
 		return nil, false, ErrNotJSON
 	}
-	raw := json.RawMessage(body)
 	for _, name := range path {
-		if raw, err = member(raw, name); raw == nil {
-			return nil, false, err
+		var next []byte
+		for at, item := range members(raw) {
+			if at != name {
+				continue
+			}
+			if next != nil {
+				return nil, false, fmt.Errorf("%w: %q", errDuplicate, name)
+			}
+			next = item
+		}
+		if raw = next; raw == nil {
+			return nil, false, nil
 		}
 	}
 	d := json.NewDecoder(bytes.NewReader(raw))
@@ -62,37 +63,32 @@ func Lookup(body []byte, path []string) (value any, found bool, err error) {
 	return value, true, nil
 }
 
-// member returns an object's member or an array's element, or nil if it is absent.
-func member(raw json.RawMessage, name string) (json.RawMessage, error) {
-	d := json.NewDecoder(bytes.NewReader(raw))
-	open, err := d.Token()
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
-	}
-	if open != json.Delim('{') && open != json.Delim('[') {
-		return nil, nil
-	}
-	var value json.RawMessage
-	for i := 0; d.More(); i++ {
-		at := strconv.Itoa(i)
-		if open == json.Delim('{') {
-			token, err := d.Token()
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
+// lenient accepts duplicate names and unpaired surrogates, which may be in a part that nobody reads.
+var lenient = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
+
+func valid(text jsontext.Value) bool { return utf8.Valid(text) && text.IsValid(lenient...) }
+
+// members yields the members of a valid object, or the elements of a valid array by their index.
+// The values share the memory of text.
+func members(text jsontext.Value) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		container := text.Kind()
+		if container != '{' && container != '[' {
+			return
+		}
+		d := jsontext.NewDecoder(bytes.NewBuffer(text), lenient...)
+		_, _ = d.ReadToken() // text is valid, so a read fails only at the container's end
+		for i := 0; ; i++ {
+			var name string
+			if container == '[' {
+				name = strconv.Itoa(i)
+			} else if token, _ := d.ReadToken(); token.Kind() == '"' {
+				name = token.String()
 			}
-			at, _ = token.(string) // the names of an object are strings
+			value, err := d.ReadValue()
+			if end := int(d.InputOffset()); err != nil || !yield(name, text[end-len(value):end:end]) {
+				return
+			}
 		}
-		var item json.RawMessage
-		if err := d.Decode(&item); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotJSON, err)
-		}
-		if at != name {
-			continue
-		}
-		if value != nil {
-			return nil, fmt.Errorf("%w: %q", errDuplicate, name)
-		}
-		value = item
 	}
-	return value, nil
 }

@@ -3,7 +3,7 @@ package jsonptr
 import (
 	"bytes"
 	"encoding/json"
-	"unicode/utf8"
+	"encoding/json/jsontext"
 )
 
 // Object holds the members of a JSON object as they were written, so numbers stay exact.
@@ -12,16 +12,12 @@ type Object map[string]json.RawMessage
 // ParseObject returns nil unless body is a JSON object with distinct member names.
 func ParseObject(body []byte) Object {
 	body = TrimBOM(body)
-	d := json.NewDecoder(bytes.NewReader(body))
-	if open, _ := d.Token(); open != json.Delim('{') || !utf8.Valid(body) || !json.Valid(body) {
+	if jsontext.Value(body).Kind() != '{' || !valid(body) {
 		return nil
 	}
 	object := Object{}
-	for d.More() {
-		token, _ := d.Token() // the document is valid
-		name, _ := token.(string)
-		var value json.RawMessage
-		if d.Decode(&value) != nil || object[name] != nil {
+	for name, value := range members(bytes.Clone(body)) { // a handler may change a member, but not the message
+		if object[name] != nil {
 			return nil
 		}
 		object[name] = value
