@@ -6,7 +6,9 @@ package jsonrequest
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,31 +32,36 @@ const (
 func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 	data = bytes.TrimPrefix(data, []byte("\ufeff")) // a body that curl read from a file may start with a byte order mark
 	s := schemaOf(into.ProtoReflect().Descriptor())
-	c := checker{scanner: scanner{data: data}, schema: s, present: make([]bool, len(s.all))}
-	invalid := c.object(&s.root)
-	if c.malformed {
-		// Let protojson describe the syntax error. DiscardUnknown stays off: if protojson accepts
-		// the input after all, it must not drop fields that were never checked.
-		return nil, protojson.Unmarshal(data, into)
-	}
-	if invalid != nil {
-		return nil, invalid
-	}
-	for _, w := range c.wrapped {
-		if !c.present[w.intended.index] {
-			return nil, nearMiss(w.path, w.intended)
+	scan, _ := scanners.Get().(*scanner)
+	defer func() { scanners.Put(scan.reset(nil)) }()
+	c := checker{scanner: scan.reset(data), data: data, schema: s, present: make([]bool, len(s.all))}
+	invalid := c.request()
+	wellFormed := c.err == nil
+	if wellFormed {
+		if invalid != nil {
+			return nil, invalid
+		}
+		for _, w := range c.wrapped {
+			if !c.present[w.intended.index] {
+				return nil, nearMiss(w.path, w.intended)
+			}
 		}
 	}
 	if c.rewritten != nil {
 		data = c.rewritten
 	}
-	if err = (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, into); err == nil {
+	err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(data, into)
+	if err == nil && !wellFormed {
+		// protojson accepts some malformed numbers. It must then not drop fields that were never checked.
+		err = protojson.Unmarshal(data, into)
+	}
+	if err == nil {
 		return c.ignored, nil
 	}
-	// protojson rejected a value, but its error does not say what format is expected. Walk the
-	// request again, this time checking values, to produce a better error.
-	again := checker{scanner: scanner{data: data}, schema: s, present: c.present, checkValues: true}
-	if invalid := again.object(&s.root); invalid != nil && !again.malformed {
+	// protojson's error does not say what format is expected. Walk the request again, this time
+	// checking values, to produce a better error. A truncated request has no value to blame.
+	again := checker{scanner: scan.reset(data), data: data, schema: s, present: c.present, checkValues: true}
+	if invalid := again.request(); invalid != nil && !errors.Is(again.err, io.ErrUnexpectedEOF) {
 		return nil, invalid
 	}
 	return nil, err
@@ -62,7 +69,8 @@ func Unmarshal(data []byte, into proto.Message) (ignored []string, err error) {
 
 // checker walks one request.
 type checker struct {
-	scanner
+	*scanner
+	data      []byte
 	schema    *schema
 	present   []bool // which fields the request contains, by field index
 	rewritten []byte // a copy of data with short enum names replaced; nil if there are none
@@ -79,9 +87,20 @@ type wrappedField struct {
 	intended *field
 }
 
+func (c *checker) request() *fault.Fault {
+	if !c.accept('{') {
+		return nil // protojson accepts only an object
+	}
+	return c.object(&c.schema.root)
+}
+
+// object checks the members of an object that has been entered.
 func (c *checker) object(parent *field) *fault.Fault {
-	for more := c.open('{', '}'); more; more = c.next('}') {
+	for c.more('}') {
 		name := c.key()
+		if c.err != nil {
+			break
+		}
 		var invalid *fault.Fault
 		if f := parent.children[string(name)]; f != nil {
 			invalid = c.field(f)
@@ -97,10 +116,10 @@ func (c *checker) object(parent *field) *fault.Fault {
 
 func (c *checker) field(f *field) *fault.Fault {
 	c.present[f.index] = true
-	if !f.list || c.peek() != '[' {
+	if !f.list || !c.accept('[') {
 		return c.value(f, -1)
 	}
-	for i, more := 0, c.open('[', ']'); more; i, more = i+1, c.next(']') {
+	for i := 0; c.more(']'); i++ {
 		if invalid := c.value(f, i); invalid != nil {
 			return invalid
 		}
@@ -111,7 +130,7 @@ func (c *checker) field(f *field) *fault.Fault {
 // value checks element i of a list, or with a negative i a singular value.
 func (c *checker) value(f *field, i int) *fault.Fault {
 	switch {
-	case f.children != nil && c.peek() == '{':
+	case f.children != nil && c.accept('{'):
 		if invalid := c.object(f); invalid != nil {
 			return invalid.Within(f.element(i))
 		}
@@ -120,11 +139,11 @@ func (c *checker) value(f *field, i int) *fault.Fault {
 			return fault.InvalidBecause(f.element(i), f.enum.rule)
 		}
 	case c.checkValues && f.format != nil:
-		if !f.format.accepts(c.skip()) {
+		if !f.format.accepts(c.next()) {
 			return fault.InvalidBecause(f.element(i), f.format.rule)
 		}
 	default:
-		c.skip()
+		c.next()
 	}
 	return nil
 }
@@ -132,18 +151,18 @@ func (c *checker) value(f *field, i int) *fault.Fault {
 // enum reports whether the next value belongs to e. A name that protojson would not accept, such as
 // one without its prefix, is replaced by its number in c.rewritten.
 func (c *checker) enum(e *enum) bool {
-	if c.peek() != '"' {
-		literal := string(c.skip())
+	raw := c.next()
+	if raw.Kind() != '"' {
+		literal := string(raw)
 		n, err := strconv.ParseFloat(literal, 64)
 		return literal == "null" || err == nil && slices.Contains(e.numbers, n)
 	}
-	start := c.at
-	name := c.text()
+	name := unquote(raw)
 	if e.canonical[string(name)] {
 		return true
 	}
 	number, ok := e.byName[strings.ToUpper(string(name))]
-	if !ok || len(number) > c.at-start {
+	if !ok || len(number) > len(raw) {
 		return false
 	}
 	if c.rewritten == nil {
@@ -151,7 +170,9 @@ func (c *checker) enum(e *enum) bool {
 	}
 	// Pad the number with spaces, so that positions in protojson's errors still match the original
 	// request.
-	for i := start + copy(c.rewritten[start:], number); i < c.at; i++ {
+	end := int(c.decoder.InputOffset())
+	start := end - len(raw)
+	for i := start + copy(c.rewritten[start:], number); i < end; i++ {
 		c.rewritten[i] = ' '
 	}
 	return true
@@ -169,14 +190,14 @@ func (c *checker) unknown(parent *field, name string) *fault.Fault {
 			c.ignored = append(c.ignored, path)
 		}
 	}
-	if c.peek() != '{' {
+	if !c.accept('{') {
 		return c.discard(name)
 	}
-	for more := c.open('{', '}'); more; more = c.next('}') {
+	for c.more('}') {
 		inner := printable(c.key())
 		if intended := c.schema.unwrap(parent, inner); intended != nil {
 			c.wrapped = append(c.wrapped, wrappedField{parent.prefix + "*." + redacted(inner), intended})
-			c.skip()
+			c.next()
 		} else if invalid := c.discard(inner); invalid != nil {
 			return invalid.Within("*")
 		}
@@ -187,7 +208,7 @@ func (c *checker) unknown(parent *field, name string) *fault.Fault {
 // discard skips the value of an unknown field. It rejects an unsupported dry-run flag or filter,
 // because ignoring it would apply an unwanted change.
 func (c *checker) discard(name string) *fault.Fault {
-	value := c.skip()
+	value := c.next()
 	if c.schema.bulk && fold(name) == "reference" {
 		return fault.InvalidBecause(name, "unknown field; only ListClaims can filter by reference")
 	}

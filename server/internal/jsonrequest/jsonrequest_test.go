@@ -1,7 +1,6 @@
 package jsonrequest
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -32,6 +31,9 @@ func TestInvalidOrMisspelledFieldIsRejectedWithAHint(t *testing.T) {
 	for _, c := range []struct{ method, body, field, hint string }{
 		{"Claim", `{"eventTim":"2020-01-01T00:00:00Z"}`, "eventTim", `"eventTime"`},
 		{"Claim", `{"lease":"5m"}`, "lease", `"300s"`},
+		{"Claim", `{"lease":5m}`, "lease", `"300s"`},
+		{"Claim", `{"eventId":order-1}`, "eventId", "double quotes"},
+		{"Complete", `{"completion":{"outcome":rejected}}`, "completion.outcome", "OUTCOME_REJECTED"},
 		{"Claim", `{"lease":300}`, "lease", `"300s"`},
 		{"Claim", "\ufeff" + `{"eventTime":"2027-01-31"}`, "eventTime", "2027-01-31T12:00:00Z"},
 		{"Claim", `{"lease":null,"eventId":4711}`, "eventId", "string"},
@@ -64,6 +66,16 @@ func TestInvalidOrMisspelledFieldIsRejectedWithAHint(t *testing.T) {
 		var f *fault.Fault
 		if !errors.As(err, &f) || f.Reason != warifuv1.Reason_REASON_INVALID_FIELD || f.Field != c.field || !strings.Contains(f.Limit, c.hint) {
 			t.Errorf("%s %s: %v; want field %s with %s", c.method, c.body, err, c.field, c.hint)
+		}
+	}
+}
+
+func TestSyntaxErrorOutsideAValueBlamesNoField(t *testing.T) {
+	t.Parallel()
+	for _, body := range []string{`{"eventId" "e"}`, `{"eventI"d":"e"}`, `{"eventId":"e`, `{"eventId":`, `{"eventId":"e",}`} {
+		_, err := Unmarshal([]byte(body), newRequest(t, "Claim"))
+		if _, blamed := errors.AsType[*fault.Fault](err); err == nil || blamed {
+			t.Errorf("%s: %v, want a syntax error", body, err)
 		}
 	}
 }
@@ -154,7 +166,7 @@ func checkEnum(t *testing.T, m protoreflect.MessageType, f *field) {
 const claimJSON = `{"consumer":"billing","eventId":"order-1001","attemptId":"0e1a5b52-7c26-4b6e-9d5c-4a6f3a0f2a01",` +
 	`"digests":[{"scheme":"sha256/v1","value":"cmVzZXJ2ZWQgMw=="}],"eventTime":"2027-01-01T00:00:00Z","onUnavailable":"ON_UNAVAILABLE_FAIL_OPEN"}`
 
-// The scanner must agree with encoding/json, and the result with protojson.
+// The result must agree with protojson.
 func FuzzUnmarshal(f *testing.F) {
 	for _, seed := range []string{claimJSON, claimJSON[:40], `{"x":{"y":["\\",{}]},"record":{"outcome":"rejected"}}`, `{"a"`, `[]`, `{"x":}`, `{}{}`} {
 		f.Add([]byte(seed))
@@ -162,12 +174,8 @@ func FuzzUnmarshal(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		got, want := &warifuv1.ClaimRequest{}, &warifuv1.ClaimRequest{}
 		s := schemaOf(got.ProtoReflect().Descriptor())
-		c := checker{scanner: scanner{data: data}, schema: s, present: make([]bool, len(s.all))}
-		isObject := c.peek() == '{'
-		invalid := c.object(&s.root)
-		if isObject && json.Valid(data) && c.malformed {
-			t.Fatal("valid JSON is reported as malformed")
-		}
+		c := checker{scanner: new(scanner).reset(data), data: data, schema: s, present: make([]bool, len(s.all))}
+		invalid := c.request()
 		ignored, err := Unmarshal(data, got)
 		strict := protojson.Unmarshal(data, want)
 		if strict == nil && invalid == nil && (err != nil || len(ignored) > 0 || !proto.Equal(got, want)) {

@@ -2,111 +2,69 @@ package jsonrequest
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"sync"
 )
 
-// scanner finds the boundaries of JSON values. Unlike json.Decoder it does not
-// allocate per token. It accepts all valid JSON and leaves validation to protojson.
+// scanner reads a request's tokens, and keeps the first syntax error.
 type scanner struct {
-	data      []byte
-	at        int
-	malformed bool
+	decoder jsontext.Decoder
+	input   bytes.Buffer
+	err     error
 }
 
-// fail moves to the end of the input, which stops every loop.
-func (s *scanner) fail() { s.at, s.malformed = len(s.data), true }
+var scanners = sync.Pool{New: func() any { return new(scanner) }}
 
-// peek skips white space and returns the next byte, or 0 at the end.
-func (s *scanner) peek() byte {
-	for ; s.at < len(s.data); s.at++ {
-		if c := s.data[s.at]; c > ' ' {
-			return c
-		}
+// reset starts to read data. It leaves duplicate names and invalid UTF-8 to protojson.
+func (s *scanner) reset(data []byte) *scanner {
+	s.input, s.err = *bytes.NewBuffer(data), nil
+	s.decoder.Reset(&s.input, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return s
+}
+
+// peek returns the kind of the next token, which is invalid after an error.
+func (s *scanner) peek() jsontext.Kind {
+	if s.err != nil {
+		return jsontext.KindInvalid
 	}
-	return 0
+	return s.decoder.PeekKind()
 }
 
-func (s *scanner) accept(c byte) bool {
-	if s.peek() != c {
+// accept reads the next token if it is of the given kind.
+func (s *scanner) accept(kind jsontext.Kind) bool {
+	if s.peek() != kind {
 		return false
 	}
-	s.at++
+	_, s.err = s.decoder.ReadToken()
 	return true
 }
 
-func (s *scanner) expect(c byte) bool {
-	if !s.accept(c) {
-		s.fail()
+// more reports whether the current object or array has another member, and otherwise leaves it.
+func (s *scanner) more(end jsontext.Kind) bool { return !s.accept(end) && s.err == nil }
+
+// next returns the next name or value as it is written, or nil after an error.
+func (s *scanner) next() (value jsontext.Value) {
+	if s.err == nil {
+		value, s.err = s.decoder.ReadValue()
 	}
-	return !s.malformed
+	return value
 }
 
-// open enters an object or array and reports whether it has a member.
-func (s *scanner) open(opening, closing byte) bool { return s.expect(opening) && !s.accept(closing) }
-
-// next reports whether another member follows.
-func (s *scanner) next(closing byte) bool { return !s.accept(closing) && s.expect(',') }
-
+// key returns the name of the next member. It fails at once if the colon is missing, so that the
+// error blames neither the name nor the value.
 func (s *scanner) key() []byte {
-	name := s.text()
-	s.expect(':')
+	name := unquote(s.next())
+	if s.peek() == jsontext.KindInvalid && !bytes.HasPrefix(bytes.TrimSpace(s.decoder.UnreadBuffer()), []byte(":")) {
+		s.next()
+	}
 	return name
 }
 
-// text reads a string and resolves its escapes.
-func (s *scanner) text() []byte {
-	raw := s.quoted()
+// unquote resolves the escapes of a string that next returned.
+func unquote(raw jsontext.Value) []byte {
 	if raw != nil && bytes.IndexByte(raw, '\\') < 0 {
 		return raw[1 : len(raw)-1]
 	}
-	var text string
-	if json.Unmarshal(raw, &text) != nil {
-		s.fail()
-	}
-	return []byte(text)
-}
-
-// quoted returns a string with its quotes, or nil if there is none.
-func (s *scanner) quoted() []byte {
-	if !s.expect('"') {
-		return nil
-	}
-	for start := s.at - 1; ; {
-		n := bytes.IndexByte(s.data[s.at:], '"')
-		if n < 0 {
-			s.fail()
-			return nil
-		}
-		s.at += n + 1
-		escaped := false
-		for i := s.at - 2; s.data[i] == '\\'; i-- {
-			escaped = !escaped
-		}
-		if !escaped {
-			return s.data[start:s.at]
-		}
-	}
-}
-
-// skip moves past the next value and returns its raw text. It handles nesting without recursion.
-func (s *scanner) skip() []byte {
-	s.peek()
-	start, end := s.at, s.at
-	for depth := 0; ; end = s.at {
-		switch c := s.peek(); {
-		case c == 0:
-			s.fail()
-			return nil
-		case c == '"':
-			s.quoted()
-			continue
-		case depth == 0 && (c == ',' || c == '}' || c == ']'):
-			return s.data[start:end]
-		case c == '{' || c == '[':
-			depth++
-		case c == '}' || c == ']':
-			depth--
-		}
-		s.at++
-	}
+	text, _ := jsontext.AppendUnquote(nil, raw) // protojson reports invalid UTF-8
+	return text
 }
