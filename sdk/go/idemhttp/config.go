@@ -119,10 +119,10 @@ type Config struct {
 	// It has no Protobuf schema, so it also ignores the order of a list whose messages set only fields
 	// 1 and 2, and differ in field 1. Package idemrpc tells such a list from a map.
 	//
-	// With the default, each record also keeps a digest of the raw bytes, which older SDKs compare. A
-	// retry that differs only in the ignored ways therefore takes two claims, and the server counts
-	// the first as a mismatch. If the consumer sets accept_no_common_scheme, a changed form matches a
-	// record that has only the raw digest.
+	// With the default, each record also keeps a digest of the raw bytes, the only one that
+	// RawContent stores and compares. A retry that differs only in the ignored ways therefore takes
+	// two claims, and the server counts the first as a mismatch. If the consumer sets
+	// accept_no_common_scheme, a changed form matches a record that has only the raw digest.
 	Fingerprint Fingerprint
 	// Time returns when the request was first sent, for example from a UUIDv7 key. It must
 	// return the same time for every retry. A request that is too old to deduplicate

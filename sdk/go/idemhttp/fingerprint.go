@@ -91,9 +91,9 @@ func requestDigest(scheme, method, path string, content []byte) warifu.Digest {
 	return warifu.Digest{Scheme: scheme, Value: h.Sum(nil)}
 }
 
-// doRelaxed calls Backend.Do for an event with up to two digests. The first is byte-exact, and is
-// needed because older versions of this package compare only that one. The second is relaxed: it
-// ignores differences such as the order of form fields.
+// doRelaxed calls Backend.Do for an event with up to two digests. The first is byte-exact. A stored
+// record may have only that one, and a webhook needs it to notice a changed body. The second is
+// relaxed: it ignores differences such as the order of form fields.
 //
 // A retry with reordered fields should be accepted, but the backend reports a mismatch if either
 // digest differs. After a mismatch, doRelaxed therefore claims again with only the relaxed digest,

@@ -39,8 +39,8 @@ func hostName(r *http.Request) string {
 	return host
 }
 
-// storedForAnotherHost is false for a result without a host: that of a webhook, an operator or an
-// earlier release.
+// storedForAnotherHost is false for a result without a host: that of a webhook or an operator, or
+// one that 0.2.0 stored.
 func (x *exchange) storedForAnotherHost(s *warifu.Stored) bool {
 	host, known := s.Metadata[metaHost]
 	return known && !x.m.cfg.ReplayAcrossHosts && x.m.cfg.Webhook == nil && host != x.host

@@ -138,7 +138,7 @@ func TestUnaryConnectErrorCodeDecidesWhetherARetryRuns(t *testing.T) {
 	s.want(t, s.pay(t, "inflated", inflated, connect.WithSendGzip()), connect.CodeUnimplemented, &rpcUnsupported, 5)
 }
 
-// Earlier releases fingerprinted the raw bytes of a protobuf request.
+// A stored record may have only the raw fingerprint.
 func TestProtoRequestReplaysARecordWithARawFingerprint(t *testing.T) {
 	t.Parallel()
 	raw, srv := newMiddlewareAndServer(t, func(c *Config) { c.Fingerprint = RawContent() })

@@ -59,7 +59,7 @@ func changeEventIDSettings(c *Config) {
 
 var signedIn = withHeader("Cookie", "sid=a")
 
-// The file holds the event and completion that an earlier release of the middleware stored.
+// The file holds the event and completion in the stored format of commit bcf586f.
 func TestResponseStoredByAnEarlierReleaseIsReplayed(t *testing.T) {
 	t.Parallel()
 	stored := readJSON[struct {

@@ -34,9 +34,9 @@ func (w *Webhook) backendFor(r *http.Request, guard *inFlightGuard, eventID *str
 
 // hookBackend runs a delivery once for each hook that sends it.
 //
-// Older receivers claim an event ID that all hooks share. To exclude them, the first hook claims
-// that ID too, and adds a digest of its hook ID, which they do not compare. Any other hook gets a
-// mismatch, and claims a separate event ID.
+// The first hook claims the event ID that all hooks share, and adds a digest of its hook ID. Any
+// other hook gets a mismatch, and claims a separate event ID. Stored records, such as those of
+// 0.2.0, use these IDs, so one ID for each hook would run their deliveries again.
 type hookBackend struct {
 	guard   *inFlightGuard
 	hook    string

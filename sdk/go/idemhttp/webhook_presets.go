@@ -99,8 +99,7 @@ func StripeWebhook(secrets ...string) *Webhook {
 // hook's redelivery runs again once the first hook's record is forgotten or has expired. During a
 // Warifu outage, a second hook can get 409 while the same process handles the first.
 //
-// Receivers of earlier releases take a second hook for a redelivery of the first, and their records
-// count for every hook.
+// A record that was stored without a hook ID counts for every hook.
 func GitHubWebhook(secrets ...string) *Webhook {
 	w := &Webhook{name: "github", id: Header("X-GitHub-Delivery"), window: 72 * time.Hour, hookHeader: "X-GitHub-Hook-ID"}
 	return newWebhook(w, secrets, plainKey, func(h http.Header) signedHeaders {

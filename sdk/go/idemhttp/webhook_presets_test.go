@@ -143,8 +143,8 @@ var grantAll = backendFunc(func(ctx context.Context, e warifu.Event, handler war
 	return warifu.Result{Accepted: err == nil}, err
 })
 
-// GitHub sends one delivery ID to every hook. The first hook keeps the event ID that earlier
-// releases used, and another hook gets its own.
+// GitHub sends one delivery ID to every hook. The first hook claims the shared event ID,
+// and another hook gets its own.
 func TestDeliveryRunsOnceForEachGitHubHook(t *testing.T) {
 	t.Parallel()
 	v := readWebhookVectors(t)
@@ -160,7 +160,7 @@ func TestDeliveryRunsOnceForEachGitHubHook(t *testing.T) {
 		// While hook 1 runs, its duplicate is in flight, and hook 2 runs as a separate event.
 		e.during = func() {
 			e.during = func() {}
-			wantClaim(vector.event(vector.ID), warifu.InProgress) // an older receiver
+			wantClaim(vector.event(vector.ID), warifu.InProgress) // a claim without a hook ID
 			e.want(t, e.postGitHub("1", "x"), http.StatusConflict, 1)
 			e.want(t, e.postGitHub("2", "x"), http.StatusOK, 2)
 		}

@@ -103,8 +103,8 @@ export async function requestDigest(scheme: string, method: string, path: string
 /**
  * Claims an event that has a byte-exact digest and, optionally, a relaxed one that ignores insignificant differences.
  *
- * The first claim sends both, so that it can match a record from an earlier SDK release, which has only the exact one.
- * The server reports MISMATCH if either differs from the record's. A second claim then sends only the relaxed digest.
+ * The first claim sends both, because a stored record may have only the exact one, and a webhook needs it to notice a
+ * changed body. The server reports MISMATCH if either differs. A second claim then sends only the relaxed digest.
  */
 export async function doRelaxed(
   event: WarifuEvent,

@@ -16,7 +16,7 @@ import { type Reply, completeReply } from "./problem.js";
 
 const metaStatus = "http-status";
 const metaHeader = "http-header";
-/** The metadata key for the request's host name. The result of a webhook, an operator or an earlier release has none. */
+/** The metadata key for the request's host name. The result of a webhook or an operator has none, nor one that 0.2.0 stored. */
 export const metaHost = "http-host";
 /** The metadata key for the time at which the idempotency key expires, in RFC 3339. */
 const metaExpires = "http-expires";
