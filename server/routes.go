@@ -179,7 +179,7 @@ func (s *Server) outerInterceptors(cfg *Config, table interceptor.Methods) (chai
 		s.meter.Intercept,
 		interceptor.Recover(cfg.Logger),
 		s.reloadIfOverdue,
-		interceptor.AuthenticateNew(cfg.Directory, s.throttle, s.catchUp),
+		interceptor.Authenticate(cfg.Directory, s.throttle, s.catchUp),
 	), nil
 }
 

@@ -13,7 +13,7 @@ func levelOf(s *report.Stage, all *report.Stream) capacity.Level {
 	c, n := &s.Costs, float64(all.Answered)
 	l := capacity.Level{
 		Rate: s.Achieved(), Calls: c.RPCs / n, P50: all.Intended.Quantile(0.5),
-		Trips: c.Trips / n, DatabaseCPU: c.DatabaseCPU / n, Written: c.Written / n, NetworkIn: c.NetworkIn / n, NetworkOut: c.NetworkOut / n,
+		Trips: c.Trips / n, Written: c.Written / n, NetworkIn: c.NetworkIn / n, NetworkOut: c.NetworkOut / n,
 	}
 	if c.Trips > 0 {
 		l.TripTime = time.Duration(min(c.TripSeconds/c.Trips, time.Hour.Seconds()) * float64(time.Second))

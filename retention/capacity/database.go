@@ -17,14 +17,11 @@ func (p *planner) database() error {
 		return err
 	}
 	cpu, basis, source := p.demand.DatabaseCPU, Given, "as given"
-	if l, measured := p.normalLevel(); cpu == 0 {
-		cpu, basis, source = l.DatabaseCPU, measured, p.measured.About
-		// Files from earlier releases have the database's CPU only in their levels.
-		if cost, ok := p.measured.DatabaseCost(); ok {
-			rate := p.demand.Peak / float64(p.Replicas) // only calls to the same server share a transaction
-			cpu = p.calls.cpu(&cost, rate)
-			p.add("Database", figure("database_claim_cpu", cpu*1e6, unitMicro, basis, source, "%s", p.calls.explain(&cost, rate)))
-		}
+	if cost, ok := p.measured.DatabaseCost(); ok && cpu == 0 {
+		_, basis = p.normalLevel()
+		rate := p.demand.Peak / float64(p.Replicas) // only calls to the same server share a transaction
+		cpu, source = p.calls.cpu(&cost, rate), p.measured.About
+		p.add("Database", figure("database_claim_cpu", cpu*1e6, unitMicro, basis, source, "%s", p.calls.explain(&cost, rate)))
 	}
 	if cpu == 0 {
 		p.Warnings = append(p.Warnings,

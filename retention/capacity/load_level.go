@@ -18,11 +18,10 @@ type Level struct {
 	// Trips is the average number of store calls per claim. TripTime is the latency of one call.
 	Trips    float64       `json:"trips_per_claim,omitempty"`
 	TripTime time.Duration `json:"trip_time,omitempty"`
-	// These are per claim. DatabaseCPU is in seconds, and the others are in bytes.
-	DatabaseCPU float64 `json:"database_cpu_s,omitempty"`
-	Written     float64 `json:"written_bytes,omitempty"`
-	NetworkIn   float64 `json:"network_in_bytes,omitempty"`
-	NetworkOut  float64 `json:"network_out_bytes,omitempty"`
+	// These are in bytes per claim.
+	Written    float64 `json:"written_bytes,omitempty"`
+	NetworkIn  float64 `json:"network_in_bytes,omitempty"`
+	NetworkOut float64 `json:"network_out_bytes,omitempty"`
 }
 
 // tolerance is the ratio within which two rates count as equal.

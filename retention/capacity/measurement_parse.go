@@ -85,7 +85,7 @@ func (m *Measurement) check() error {
 	}
 	for i := range m.Levels {
 		l := &m.Levels[i]
-		numbers = append(numbers, l.Rate, l.Calls, float64(l.P50), l.Trips, float64(l.TripTime), l.DatabaseCPU, l.Written, l.NetworkIn, l.NetworkOut)
+		numbers = append(numbers, l.Rate, l.Calls, float64(l.P50), l.Trips, float64(l.TripTime), l.Written, l.NetworkIn, l.NetworkOut)
 	}
 	for _, n := range numbers {
 		if !(n >= 0 && n <= measuredNumberMax) {

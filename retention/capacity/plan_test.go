@@ -24,14 +24,14 @@ func sampleMeasurement(store string) *capacity.Measurement {
 		About: "by hand", Store: store, Rest: &rest, Cores: 4, RateMost: 40_000, Duplicates: 0.1, ResultBytes: 50, Completes: true,
 		MemoryMost: 300e6, Filter: 20e6, ClaimsPerCallMax: 100, CallsBounded: true,
 		Levels: []capacity.Level{
-			{Rate: 1000, P50: 9 * time.Millisecond, Trips: 0.1, TripTime: time.Millisecond, DatabaseCPU: 90e-6, Written: 900, NetworkIn: 400, NetworkOut: 300},
-			{Rate: 10_000, P50: 5 * time.Millisecond, Trips: 0.02, TripTime: 3 * time.Millisecond, DatabaseCPU: 50e-6, Written: 500, NetworkIn: 300, NetworkOut: 200},
-			{Rate: 40_000, P50: 7 * time.Millisecond, Trips: 0.01, TripTime: 4 * time.Millisecond, DatabaseCPU: 40e-6, Written: 400, NetworkIn: 250, NetworkOut: 150},
+			{Rate: 1000, P50: 9 * time.Millisecond, Trips: 0.1, TripTime: time.Millisecond, Written: 900, NetworkIn: 400, NetworkOut: 300},
+			{Rate: 10_000, P50: 5 * time.Millisecond, Trips: 0.02, TripTime: 3 * time.Millisecond, Written: 500, NetworkIn: 300, NetworkOut: 200},
+			{Rate: 40_000, P50: 7 * time.Millisecond, Trips: 0.01, TripTime: 4 * time.Millisecond, Written: 400, NetworkIn: 250, NetworkOut: 150},
 		},
 	}
 	// Each pair is claims per second and calls per second.
 	for _, x := range [][2]float64{{1000, 100}, {10_000, 250}, {40_000, 1000}, {40_000, 400}} {
-		m.Points = append(m.Points, model.Point{Offered: x[0], Rate: x[0], Calls: x[1], ServerCPU: 0.1 + 10e-6*x[0] + 400e-6*x[1]})
+		m.Points = append(m.Points, model.Point{Offered: x[0], Rate: x[0], Calls: x[1], ServerCPU: 0.1 + 10e-6*x[0] + 400e-6*x[1], DatabaseCPU: 50e-6 * x[0]})
 	}
 	m.Points[1].Clients = 1
 	return m
@@ -101,9 +101,10 @@ func TestEveryPlanFigureMatchesAWorkedExample(t *testing.T) {
 		"network_out":              {160e6, capacity.Measured},
 		// The peak needs 2,000 calls/s × 3 ms × 1.5 = 9 connections. That is 3 for each of the 4 serving
 		// servers after rounding up, and the spare opens 3 too.
-		"connections":    {15, capacity.Measured},
-		"database_cores": {5, capacity.Measured}, // 100,000/s × 50 µs
-		"database_vcpus": {9, capacity.Measured}, // 5 ÷ 0.6, rounded up
+		"connections":        {15, capacity.Measured},
+		"database_claim_cpu": {50, capacity.Measured},
+		"database_cores":     {5, capacity.Measured}, // 100,000/s × 50 µs
+		"database_vcpus":     {9, capacity.Measured}, // 5 ÷ 0.6, rounded up
 	} {
 		f, ok := got[name]
 		if !ok || math.Abs(f.Value-want.value) > 1e-6*want.value || f.Basis != want.basis {
@@ -197,15 +198,19 @@ func TestPlanWarnsAboutEachWeaknessOfItsInputs(t *testing.T) {
 		"measure more stages":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[:2] },
 		"does not name its store":               func(d *capacity.Demand, m *capacity.Measurement) { d.Store, m.Store = capacity.StorePostgreSQL, "" },
 		"store calls were not measured":         func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].Trips = 0 },
-		"the database's CPU was not measured":   func(_ *capacity.Demand, m *capacity.Measurement) { m.Levels[1].DatabaseCPU = 0 },
-		"saturated at 40000/s":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee = 40_000 },
-		"only a lower bound":                    func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee, m.KneeLowerBound = 40_000, true },
-		"only one batch size":                   func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[1:3] },
-		"misses the load test":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[0].ServerCPU = 1 },
-		"fewer clients than servers":            func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 1 },
-		"assumes unbatched":                     func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 0 },
-		"ignores their number":                  func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[1].Clients = 0 },
-		"shared a machine":                      func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
+		"the database's CPU was not measured": func(_ *capacity.Demand, m *capacity.Measurement) {
+			for i := range m.Points {
+				m.Points[i].DatabaseCPU = 0
+			}
+		},
+		"saturated at 40000/s":       func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee = 40_000 },
+		"only a lower bound":         func(_ *capacity.Demand, m *capacity.Measurement) { m.Knee, m.KneeLowerBound = 40_000, true },
+		"only one batch size":        func(_ *capacity.Demand, m *capacity.Measurement) { m.Points = m.Points[1:3] },
+		"misses the load test":       func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[0].ServerCPU = 1 },
+		"fewer clients than servers": func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 1 },
+		"assumes unbatched":          func(d *capacity.Demand, _ *capacity.Measurement) { d.Clients = 0 },
+		"ignores their number":       func(_ *capacity.Demand, m *capacity.Measurement) { m.Points[1].Clients = 0 },
+		"shared a machine":           func(_ *capacity.Demand, m *capacity.Measurement) { m.Doubts = []string{"shared a machine"} },
 	} {
 		d, m := sampleDemand(), sampleMeasurement(capacity.StorePostgreSQL)
 		edit(&d, m)
