@@ -165,9 +165,6 @@ func (a *applier) compare(ctx context.Context, wanted *declaration, prune bool) 
 		if err != nil {
 			return nil, err
 		}
-		for _, s := range more {
-			s.newTenant = !exists
-		}
 		steps = append(steps, more...)
 	}
 	more, err := a.compareLists(ctx, a.client.Tenant(), true, &wanted.declaredLists, prune)

@@ -34,12 +34,11 @@ type step struct {
 	Fields   []fieldChange `json:"fields,omitempty"`
 	Done     bool          `json:"done"`
 
-	changeID  string
-	version   int64
-	warnings  []string      // reasons to ask for confirmation
-	newTenant bool          // an earlier step creates the tenant
-	request   proto.Message // without its Change
-	send      func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
+	changeID string
+	version  int64
+	warnings []string      // reasons to ask for confirmation
+	request  proto.Message // without its Change
+	send     func(context.Context, *warifuv1.Change) (*warifuv1.Consequence, error)
 }
 
 type fieldChange struct {

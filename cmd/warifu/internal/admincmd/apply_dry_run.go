@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect/v2"
-
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -17,11 +15,7 @@ import (
 // dryRun has the server check the steps before any is applied, and prints the effect of risky ones
 // on stored records.
 func (a *applier) dryRun(ctx context.Context, steps []*step) error {
-	err := a.checkInOrder(ctx, steps)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		err = a.checkSeparately(ctx, steps)
-	}
-	if err != nil {
+	if err := a.checkInOrder(ctx, steps); err != nil {
 		return fmt.Errorf("%w\nnothing was changed", err)
 	}
 	for _, s := range steps {
@@ -70,22 +64,6 @@ func (a *applier) refusedChanges(ctx context.Context, steps []*step) ([]*warifuv
 		return nil, errors.New("the server refused a change that was not sent")
 	}
 	return res.GetRefused(), err
-}
-
-// checkSeparately is for a server of an earlier release, which checks a step only against what is stored.
-func (a *applier) checkSeparately(ctx context.Context, steps []*step) error {
-	output.Row(a.sys.Stderr, "warning: the server is of an earlier release, which cannot check what a new tenant contains, "+
-		"or limits that the changes exceed only together; a run may stop part-way")
-	var errs []error
-	for _, s := range steps {
-		if s.newTenant {
-			continue
-		}
-		if _, err := s.send(ctx, a.changeOf(s, true)); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", s.name(), err))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // printConsequence never fails the command: a valid step may be refused on its own, if it needs an earlier one.

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"uuid"
 
-	"connectrpc.com/connect/v2"
-
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/internal/settingrisk"
@@ -45,7 +43,7 @@ func (a *applier) compareGroups(ctx context.Context, tenantName string, exists b
 	var stored []*warifuv1.GroupBinding
 	if exists {
 		stored, err = groupBindings(ctx, &a.client, a.groupAPI, tenantName)
-		if err != nil && (len(wanted) > 0 || !lacksGroups(err)) {
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -80,11 +78,7 @@ func (a *applier) unbindStep(tenantName string, b *warifuv1.GroupBinding) *step 
 	return s
 }
 
-// lacksGroups reports whether the server is of a release without group bindings.
-func lacksGroups(err error) bool { return connect.CodeOf(err) == connect.CodeUnimplemented }
-
-// addGroups adds the group bindings to an export. If the server cannot list them, it omits the
-// list, which --prune then leaves alone.
+// addGroups adds the group bindings to an export.
 func (e *exporter) addGroups(ctx context.Context, d *declaration) error {
 	lists := map[string]*declaredLists{}
 	if d.Tenants == nil {
@@ -95,9 +89,6 @@ func (e *exporter) addGroups(ctx context.Context, d *declaration) error {
 	}
 	for name, list := range lists {
 		found, err := groupBindings(ctx, &e.client, e.groupAPI, name)
-		if lacksGroups(err) {
-			continue
-		}
 		if err != nil {
 			return err
 		}

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"uuid"
 
-	"connectrpc.com/connect/v2"
-
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -31,7 +29,7 @@ func declaredWebhookOf(w *warifuv1.Webhook) declaredWebhook {
 	return declaredWebhook{URL: w.GetUrl(), OmitEventIDs: w.GetOmitEventIds()}
 }
 
-// webhook returns a tenant's webhook, or nil if it has none or the server is of an earlier release.
+// webhook returns a tenant's webhook, or nil if it has none.
 func (e *exporter) webhook(ctx context.Context, tenant string) (*declaredWebhook, error) {
 	found, err := client.Call(ctx, &e.client, e.webhookAPI.GetWebhook, &warifuv1.GetWebhookRequest{Tenant: tenant})
 	if cause := found.GetWebhook().GetDecryptionError(); cause != "" {
@@ -39,9 +37,6 @@ func (e *exporter) webhook(ctx context.Context, tenant string) (*declaredWebhook
 	}
 	if found.GetWebhook() != nil {
 		return new(declaredWebhookOf(found.GetWebhook())), nil
-	}
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		err = nil
 	}
 	return nil, err
 }

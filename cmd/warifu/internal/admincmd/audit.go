@@ -1,9 +1,6 @@
 package admincmd
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -60,11 +57,7 @@ each object before and after the change.`,
 		}
 		fetch := func(size uint32, token string) (*warifuv1.ListAuditResponse, error) {
 			req.PageSize, req.PageToken = size, token
-			page, err := client.Call(cmd.Context(), &c.client, api.ListAudit, req)
-			if err == nil && page.GetScanned() == 0 {
-				filterAudit(page, req)
-			}
-			return page, err
+			return client.Call(cmd.Context(), &c.client, api.ListAudit, req)
 		}
 		return client.PrintList(sys, &list, &c.out, fetch, (*warifuv1.ListAuditResponse).GetEntries,
 			[]string{"AT", "ACTOR", "ACTION", "TARGET", "REASON", "REQUEST"}, func(e *warifuv1.AuditEntry) []string {
@@ -75,12 +68,4 @@ each object before and after the change.`,
 			})
 	}
 	return cmd
-}
-
-// filterAudit applies the action and actor filters, which an older server ignores.
-func filterAudit(page *warifuv1.ListAuditResponse, req *warifuv1.ListAuditRequest) {
-	contains := func(text, part string) bool { return strings.Contains(strings.ToLower(text), strings.ToLower(part)) }
-	page.Entries = slices.DeleteFunc(page.Entries, func(e *warifuv1.AuditEntry) bool {
-		return !contains(e.GetAction(), req.GetAction()) || !contains(e.GetActor(), req.GetActor())
-	})
 }

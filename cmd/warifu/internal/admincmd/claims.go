@@ -195,7 +195,7 @@ for --resume-from.`,
 		req.Tenant = remote.Tenant()
 		fetch := func(size uint32, token string) (*warifuv1.ListClaimsResponse, error) {
 			req.PageSize, req.PageToken = size, token
-			return listClaims(cmd.Context(), &remote, api, &req)
+			return client.Call(cmd.Context(), &remote, api.ListClaims, &req)
 		}
 		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
 			[]string{"CONSUMER", "EVENT ID", "STATE", "ATTEMPT", "FENCE", "CLAIMED", "LEASE UNTIL", "EXPIRES", "OPERATION", "REFERENCE"}, func(r *warifuv1.ClaimRecord) []string {

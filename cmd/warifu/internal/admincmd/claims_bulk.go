@@ -2,7 +2,6 @@ package admincmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -131,9 +130,8 @@ func (c *claimActionCommand) countRound(ctx context.Context, req *warifuv1.Resol
 			return nil, err
 		}
 		if !c.change.DryRun && resp.GetMatched() > 0 {
-			if len(resp.GetClaims()) == 0 {
-				return nil, exit.With(exit.Precondition,
-					errors.New("the server is of an earlier release, which cannot limit a change to the counted claims; upgrade it, or use 'warifu claims resolve-file'"))
+			if len(resp.GetClaims()) == 0 { // 0.2.0 ignores the list of claims, and would change all that match
+				return nil, exit.With(exit.Precondition, fmt.Errorf("the server cannot limit a change to the counted claims: %w", client.ErrOldServer))
 			}
 			round.pages = append(round.pages, resp.GetClaims())
 		}

@@ -70,9 +70,6 @@ func (c *groupCommand) prepareChange(ctx context.Context, group string) (*warifu
 
 func groupBindings(ctx context.Context, remote *client.Flags, api warifuv1connect.GroupServiceClient, tenant string) ([]*warifuv1.GroupBinding, error) {
 	found, err := client.Call(ctx, remote, api.ListGroupBindings, &warifuv1.ListGroupBindingsRequest{Tenant: tenant})
-	if lacksGroups(err) {
-		err = fmt.Errorf("%w; upgrade all servers to use group bindings", err)
-	}
 	return found.GetBindings(), err
 }
 

@@ -8,9 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/cmd/warifu/internal/client"
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 )
@@ -51,7 +53,7 @@ func (f *fakeAPI) apply(text string, more ...string) clitest.Outcome {
 func (f *fakeAPI) takeChanges() string {
 	var out []string
 	for name := range strings.FieldsSeq(f.takeMethodNames()) {
-		if !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && !strings.HasSuffix(name, "(dry)") {
+		if !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && name != "DryRunChanges" && !strings.HasSuffix(name, "(dry)") {
 			out = append(out, name)
 		}
 	}
@@ -176,8 +178,8 @@ func TestApplyChangesNothingIfItsDryRunIsRejected(t *testing.T) {
 	t.Parallel()
 	f := newFakeAPI(t)
 	f.mu.tenants["shop"] = &warifuv1.Tenant{Name: "shop", Version: 1}
-	rejected := apiError(warifuv1.Reason_REASON_INVALID_FIELD)
-	f.failNext("PutConsumer", rejected, rejected, rejected) // the first two calls ask whether each consumer runs undeclared
+	// The first change updates the tenant.
+	f.mu.refused = []*warifuv1.RefusedChange{{Index: 1, Error: &warifuv1.ItemError{Code: "invalid_argument"}}}
 	got := f.apply(twoTenants)
 	got.Want(t, exit.Usage, "", "nothing was changed")
 	if !strings.Contains(got.Stderr, "consumer shop/inventory: ") {
@@ -289,8 +291,12 @@ func TestApplyComparesLabelsAsASetAndValidatesThem(t *testing.T) {
 	}
 }
 
-// The fake, like an older server, has no DryRunService to check the changes as a sequence.
-func TestApplyWarnsThatAnOlderServerChecksLess(t *testing.T) {
+func TestApplyChangesNothingOnAServerThatLacksACall(t *testing.T) {
 	t.Parallel()
-	newFakeAPI(t).apply(twoTenants, "--dry-run").Want(t, exit.OK, "would apply 4 changes", "earlier release")
+	f := newFakeAPI(t)
+	f.failNext("DryRunChanges", connect.NewError(connect.CodeUnimplemented, "no"))
+	f.apply(twoTenants).Want(t, exit.Failed, "", client.ErrOldServer.Error())
+	if got := f.takeChanges(); got != "" {
+		t.Errorf("changes = %q, want none", got)
+	}
 }

@@ -92,21 +92,3 @@ Note: the tenant reached its history limit, so duplicates and rejections up to N
 	f.run("claims", "explain", "dropped").Want(t, exit.NotFound, "", "2026-11-30T12:00:00Z")
 	f.run("claims", "explain").Want(t, exit.Usage, "", "")
 }
-
-// A reference is the idempotency key or sender's event ID that is stored with a claim. The fake,
-// like an older server, ignores the filter for it, and the commands must not show what it returns.
-func TestUnrelatedClaimsAreHiddenIfTheServerIgnoresAReference(t *testing.T) {
-	t.Parallel()
-	f := newFakeAPI(t)
-	f.mu.claims = []*warifuv1.ClaimRecord{{Consumer: "c", EventId: "unrelated", State: warifuv1.State_STATE_IN_DOUBT}}
-	api := connect.NewServer()
-	found := &warifuv1.ExplainEventResponse{Histories: []*warifuv1.EventHistory{{Consumer: "c"}}}
-	warifuv1connect.RegisterHistoryServiceHandler(api, historyPages{"/c/unrelated/": found, "//unrelated/": found})
-	connecthttp.Mount(f.mux, api)
-
-	if got := f.run("claims", "list", "--reference", "key"); got.Code == exit.OK || got.Stdout != "" {
-		t.Errorf("result = %+v, want a failure with no output", got)
-	}
-	f.run("claims", "explain", "key").Want(t, exit.NotFound, "", "")
-	f.run("claims", "explain", "unrelated").Want(t, exit.OK, "", "")
-}

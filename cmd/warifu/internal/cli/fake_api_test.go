@@ -31,6 +31,8 @@ type fakeAPI struct {
 	warifuv1connect.UnimplementedClaimAdminServiceHandler
 	warifuv1connect.UnimplementedTenantAdminServiceHandler
 	warifuv1connect.UnimplementedPlatformAdminServiceHandler
+	warifuv1connect.UnimplementedGroupServiceHandler
+	warifuv1connect.UnimplementedWebhookServiceHandler
 
 	t    *testing.T
 	url  string
@@ -51,6 +53,7 @@ type fakeAPI struct {
 		claims             []*warifuv1.ClaimRecord
 		failures           map[string][]error                // by method: errors for its next calls
 		bulkPages          []*warifuv1.ResolveClaimsResponse // the pages that ResolveClaims returns
+		refused            []*warifuv1.RefusedChange         // what the next DryRunChanges returns
 		applied            map[string]bool                   // change IDs
 		blockListConsumers chan struct{}                     // ListConsumers waits for it to close, unless it is nil
 	}
@@ -77,6 +80,9 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	warifuv1connect.RegisterClaimAdminServiceHandler(api, f)
 	warifuv1connect.RegisterTenantAdminServiceHandler(api, f)
 	warifuv1connect.RegisterPlatformAdminServiceHandler(api, f)
+	warifuv1connect.RegisterGroupServiceHandler(api, f)
+	warifuv1connect.RegisterWebhookServiceHandler(api, f)
+	warifuv1connect.RegisterDryRunServiceHandler(api, f)
 	f.mux = http.NewServeMux()
 	connecthttp.Mount(f.mux, api)
 	server := httptest.NewServer(f.mux)

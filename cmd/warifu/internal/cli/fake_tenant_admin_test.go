@@ -110,6 +110,22 @@ func (f *fakeAPI) ListKeys(ctx context.Context, m *warifuv1.ListKeysRequest) (*w
 	return &warifuv1.ListKeysResponse{Keys: rows, NextPageToken: next}, err
 }
 
+func (*fakeAPI) ListGroupBindings(context.Context, *warifuv1.ListGroupBindingsRequest) (*warifuv1.ListGroupBindingsResponse, error) {
+	return &warifuv1.ListGroupBindingsResponse{}, nil
+}
+
+func (*fakeAPI) GetWebhook(context.Context, *warifuv1.GetWebhookRequest) (*warifuv1.GetWebhookResponse, error) {
+	return &warifuv1.GetWebhookResponse{}, nil
+}
+
+func (f *fakeAPI) DryRunChanges(ctx context.Context, m *warifuv1.DryRunChangesRequest) (*warifuv1.DryRunChangesResponse, error) {
+	err := f.lockAndRecord(ctx, "DryRunChanges", m)
+	defer f.mu.Unlock()
+	refused := f.mu.refused
+	f.mu.refused = nil
+	return &warifuv1.DryRunChangesResponse{Refused: refused}, err
+}
+
 func (f *fakeAPI) GetUsage(ctx context.Context, m *warifuv1.GetUsageRequest) (*warifuv1.GetUsageResponse, error) {
 	err := f.lockAndRecord(ctx, "GetUsage", m)
 	defer f.mu.Unlock()

@@ -25,6 +25,9 @@ const (
 	retryAfterMax = 2 * time.Second
 )
 
+// ErrOldServer explains every call or field that the server does not know.
+var ErrOldServer = errors.New("this command needs a newer Warifu server; check the URL, and upgrade all servers before the clients")
+
 // Call sends a request and retries it while the server is unavailable. Use it for reads, and for
 // writes that carry a change ID, by which the server deduplicates them. Its error has an exit code.
 func Call[Q, A any](ctx context.Context, f *Flags, do func(context.Context, *Q) (*A, error), request *Q) (*A, error) {
@@ -145,6 +148,8 @@ func (f *Flags) withExitCode(err error, info *warifuv1.ErrorInfo) error {
 		return exit.With(exit.Denied, err)
 	case connect.CodeInvalidArgument, connect.CodeNotFound:
 		return exit.With(exit.Usage, err)
+	case connect.CodeUnimplemented:
+		return exit.With(exit.Failed, fmt.Errorf("%s: %w: %w", f.Server(), err, ErrOldServer))
 	default:
 		return exit.With(exit.Failed, fmt.Errorf("%s: %w", f.Server(), err))
 	}

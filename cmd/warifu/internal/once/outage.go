@@ -24,7 +24,7 @@ func (o *once) do(ctx context.Context, remote *warifu.Client) (warifu.Result, er
 	if o.claimFailed(err) && errors.Is(err, warifu.ErrOutcomeUnknown) {
 		// The lost response may have been a grant. The client abandons it once the server answers.
 		o.retry(ctx, "retrying the claim", err, func(retrying context.Context) bool {
-			// An older server counts each unanswered claim as an attempt, so wait until a read gets any answer.
+			// Do could outlast the timeout on a server that hangs, so wait until a read gets any answer.
 			if _, lookupErr := remote.Lookup(retrying, o.event.Consumer, o.event.ID); isTransient(lookupErr) || retrying.Err() != nil {
 				return false
 			}
