@@ -31,6 +31,9 @@ const titles: Readonly<Partial<Record<Code, string>>> = {
   [Code.DeadlineExceeded]: "The request timed out",
 };
 
+/** Explains every call or field that the server does not know. */
+export const oldServerMessage = "This page needs a newer server. Try again when all servers have been upgraded.";
+
 function codeName(code: Code): string {
   return Code[code].replace(/[a-z](?=[A-Z])/g, "$&_").toLowerCase();
 }
@@ -41,7 +44,7 @@ export function describeError(err: unknown): ErrorDetails {
   const retry = info?.retryAfter;
   return {
     title: titles[e.code] ?? "The request failed",
-    message: e.rawMessage,
+    message: e.code === Code.Unimplemented ? oldServerMessage : e.rawMessage,
     code: codeName(e.code),
     reason: info === undefined ? "" : Reason[info.reason],
     field: info?.field ?? "",

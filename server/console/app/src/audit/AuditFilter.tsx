@@ -2,8 +2,13 @@ import { Autocomplete, Button, Group, type OptionsFilter, Text, TextInput } from
 import { type ReactNode, type SubmitEvent } from "react";
 import { useDraft } from "../app/useDraft";
 import { KeyName } from "../components/formatted-text";
-import { type Filter } from "./filter";
 import { keyNameOf, type KeyNames } from "./key-names";
+
+/** Each field is a part of the entry's text, in any case. */
+export interface Filter {
+  readonly action: string;
+  readonly actor: string;
+}
 
 interface AuditFilterProps {
   readonly filter: Filter;

@@ -18,9 +18,8 @@ import { useAuth } from "../app/auth-context";
 import { TenantAdminService, type AuditEntry } from "../gen/warifu/v1/admin_pb";
 import { formatTimestamp, toMillis, formatRelative } from "../format/time";
 import { formatCount, plural } from "../format/numbers-and-bytes";
-import { AuditFilter } from "./AuditFilter";
+import { AuditFilter, type Filter } from "./AuditFilter";
 import { toCsv, fetchAllEntries, toJson } from "./export";
-import { type Filter, matchingEntries } from "./filter";
 import { type KeyNames, keyNameOf, useKeyNames } from "./key-names";
 
 const timeRanges = [
@@ -66,8 +65,8 @@ export function AuditView(): ReactNode {
   );
   const names = useKeyNames();
   const pages = query.data?.pages ?? [];
-  const loaded = pages.flatMap((page) => matchingEntries(page, filter));
-  const scanned = pages.reduce((sum, page) => sum + Math.max(page.scanned, page.entries.length), 0);
+  const loaded = pages.flatMap((page) => page.entries);
+  const scanned = pages.reduce((sum, page) => sum + page.scanned, 0);
   // "Load more" continues a search that has paused.
   const [scannedMax, setScannedMax] = useState(longSearchRecords);
   const searching = useAutoPaging(query, loaded.length < minRows && scanned < scannedMax);

@@ -2,7 +2,6 @@ import { type MessageInitShape } from "@bufbuild/protobuf";
 import { type Client } from "@connectrpc/connect";
 import { type AuditEntry, type ListAuditRequestSchema, type TenantAdminService } from "../gen/warifu/v1/admin_pb";
 import { toMillis } from "../format/time";
-import { matchingEntries } from "./filter";
 
 /** An export is limited to this many of the newest entries. */
 export const exportMax = 20_000;
@@ -20,7 +19,7 @@ export async function fetchAllEntries(
   do {
     pages++;
     const page = await admin.listAudit({ ...request, pageSize: 500, pageToken });
-    entries.push(...matchingEntries(page, request));
+    entries.push(...page.entries);
     pageToken = page.nextPageToken;
   } while (pageToken !== "" && entries.length < exportMax && pages < pagesMax);
   return { entries: entries.slice(0, exportMax), more: pageToken !== "" || entries.length > exportMax };

@@ -1,4 +1,5 @@
 import { type Client } from "@connectrpc/connect";
+import { oldServerMessage } from "../api/errors";
 import { BulkAction, type ClaimAdminService, type ClaimVersion } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, Outcome, State } from "../gen/warifu/v1/claim_pb";
 import { toRequest, type Filter } from "./filter";
@@ -79,7 +80,8 @@ export async function findMatching(
   let [count, scanned, pageToken] = [0, 0, ""];
   do {
     const page = await admin.resolveClaims({ ...request, dryRun: true, pageToken }, { signal });
-    if (page.claims.length < page.matched) throw new Error("A server is of an earlier release. Try again after its upgrade.");
+    // 0.2.0 ignores the list of claims, and would change all that match.
+    if (page.claims.length < page.matched) throw new Error(oldServerMessage);
     if (page.claims.length > 0) batches.push({ consumer: filter.consumer, claims: page.claims });
     count += page.claims.length;
     scanned += page.scanned;

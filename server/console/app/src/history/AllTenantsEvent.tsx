@@ -3,7 +3,6 @@ import { Badge, Button, List, Loader, Stack, Table, Text } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { SearchX } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { describeError } from "../api/errors";
 import { useAutoPaging } from "../app/useAutoPaging";
 import { DataTable } from "../components/DataTable";
 import { ErrorAlert } from "../components/ErrorAlert";
@@ -43,7 +42,7 @@ export function AllTenantsEvent({ eventId }: { readonly eventId: string }): Reac
         {query.data !== undefined && `${plural(histories.length, "match", "matches")} ${query.hasNextPage ? "so far" : "in all tenants"}`}
         {searching && query.hasNextPage && `, ${remaining} left to search…`}
       </Text>
-      {query.error !== null && <SearchError error={query.error} retry={resume} />}
+      {query.error !== null && <ErrorAlert error={query.error} onRetry={resume} />}
       {!searching && query.hasNextPage && (
         <Notice title="The search is incomplete">
           <Stack gap="xs" align="flex-start">
@@ -66,16 +65,6 @@ export function AllTenantsEvent({ eventId }: { readonly eventId: string }): Reac
         <NotFound eventId={eventId} dropped={pages.some((page) => page.deliveriesDroppedUntil !== undefined)} />
       )}
     </>
-  );
-}
-
-function SearchError({ error, retry }: { readonly error: unknown; readonly retry: () => void }): ReactNode {
-  // An older server ignores allTenants, and misses the tenant.
-  if (describeError(error).field !== "tenant") return <ErrorAlert error={error} onRetry={retry} />;
-  return (
-    <Notice title="The server that responded is too old to search all tenants">
-      Select a tenant, or reload the page when the upgrade has finished.
-    </Notice>
   );
 }
 

@@ -3,7 +3,7 @@ import { useTransport } from "@connectrpc/connect-query";
 import { useQuery, type UseQueryResult } from "@tanstack/react-query";
 import { useAuth } from "../app/auth-context";
 import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
-import { type ClaimRecord, State } from "../gen/warifu/v1/claim_pb";
+import { type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 
 const pagesMax = 20;
 const matchesMax = 20;
@@ -26,15 +26,10 @@ async function load(
   query: ReferenceQuery,
   signal: AbortSignal,
 ): Promise<ReferenceMatches> {
-  const states = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT];
   const claims: ClaimRecord[] = [];
   let pageToken = "";
   for (let pages = 0; pages < pagesMax && claims.length < matchesMax; pages++) {
-    const page = await client.listClaims({ ...query, states, pageToken, pageSize: matchesMax - claims.length }, { signal });
-    // An older server ignores the filter, and returns unrelated claims.
-    if (page.claims.some((c) => c.reference === "")) {
-      return { claims, incomplete: "The server is too old to search by reference." };
-    }
+    const page = await client.listClaims({ ...query, pageToken, pageSize: matchesMax - claims.length }, { signal });
     claims.push(...page.claims);
     pageToken = page.nextPageToken;
     if (pageToken === "") return { claims };

@@ -44,17 +44,15 @@ export function TenantUsagePanel({ query, limit, inDoubtOnly = false }: TenantUs
   const title = inDoubtOnly ? "Tenants with claims in doubt" : "Usage by tenant";
   const omitted = tenantsOmitted > 0n ? ` ${plural(tenantsOmitted, "more tenant is", "more tenants are")} not listed.` : "";
   const totals = standing && `${formatCount(standing.inDoubt)} in doubt and ${formatBytes(standing.storedBytes)} stored in all.`;
-  // A server of an earlier release sends the totals without the rows.
-  const unsupported = tenants?.length === 0 && (standing?.retainedKeys ?? 0n) > 0n;
   const empty = inDoubtOnly ? "No claims are in doubt." : "No tenants yet.";
   return (
-    <Panel title={title} hint={totals === undefined || unsupported ? undefined : totals + omitted} query={query}>
+    <Panel title={title} hint={totals === undefined ? undefined : totals + omitted} query={query}>
       <PanelTable
         label={title}
         columns={[{ label: "Tenant", cell: (t) => <TenantLink tenant={t.tenant} to={inDoubtOnly ? "/in-doubt" : "/usage"} /> }, ...columns]}
         rows={inDoubtOnly ? tenants?.filter(hasDoubts) : tenants}
         rowKey={(t) => t.tenant}
-        empty={unsupported ? "The server that responded does not report usage by tenant." : empty}
+        empty={empty}
         limit={limit}
         notable={(t) => hasDoubts(t) || (fullestQuota(t.usage)?.percent ?? 0) >= warningPercent}
       />

@@ -45,13 +45,6 @@ beforeAll(async () => {
 
 const rows = (page: Page, table: string): Locator => page.getByRole("table", { name: table }).locator("tbody tr");
 
-/** Makes the server ignore request fields, as an older one does. */
-async function asOlderServer(page: Page, method: string, fields: readonly string[]): Promise<void> {
-  const without = (json: unknown): string =>
-    JSON.stringify(json, (name, value: unknown) => (fields.includes(name) && name in (json as object) ? undefined : value));
-  await page.route(`**/${method}`, (route) => route.continue({ postData: without(route.request().postDataJSON()) }));
-}
-
 test("tenants are filtered by name, note and status, beyond the first page", async () => {
   const visitor = await Visitor.at(testbed);
   const { page } = visitor;
@@ -98,7 +91,7 @@ test("a platform admin finds an event in any tenant, without its result", async 
   await visitor.expectNoErrorsAndClose();
 });
 
-test("a search of all tenants warns when it is incomplete, or the server is too old", async () => {
+test("a search of all tenants warns when it is incomplete", async () => {
   const visitor = await Visitor.at(testbed);
   const { page } = visitor;
   await visitor.signIn(await testbed.platformKey());
@@ -115,11 +108,6 @@ test("a search of all tenants warns when it is incomplete, or the server is too 
   await page.unrouteAll();
   await page.getByRole("button", { name: "Continue searching" }).click();
   await page.getByText("No tenant has history for this event ID").waitFor();
-
-  await asOlderServer(page, "ExplainEvent", ["allTenants"]);
-  await visitor.findEvent("order-1");
-  await page.getByText("too old to search all tenants").waitFor();
-  expect(visitor.errors.splice(0)).toEqual([expect.stringContaining("status of 400")]);
   await visitor.expectNoErrorsAndClose();
 });
 
@@ -157,25 +145,5 @@ test("the audit log and its export are filtered by action and actor, beyond the 
   expect(await rows(page, "Audit log").textContent()).toContain("the first consumer");
   expect(await exportedReasons(page)).toEqual(["the first consumer"]);
   await expectAccessible(visitor, "audit?action=consumer.", "wide");
-  await visitor.expectNoErrorsAndClose();
-});
-
-test("the audit log is filtered although an older server ignores the filter", async () => {
-  const visitor = await Visitor.at(testbed);
-  const { page } = visitor;
-  await asOlderServer(page, "ListAudit", ["action", "actor"]);
-  // An older server does not report what it scanned, either.
-  await page.addInitScript(() => {
-    const send = window.fetch.bind(window);
-    window.fetch = async (input, init) => {
-      const response = await send(input, init);
-      if (!response.url.endsWith("/ListAudit")) return response;
-      return Response.json({ ...((await response.json()) as object), scanned: undefined });
-    };
-  });
-  // The actor filter is a part of the key's ID, in another case.
-  await visitor.signIn(deployKey.secret, `audit?action=consumer.&actor=${deployKey.id.slice(2, 12).toUpperCase()}`);
-  await page.getByText("1 entry", { exact: true }).waitFor();
-  expect(await exportedReasons(page)).toEqual(["the first consumer"]);
   await visitor.expectNoErrorsAndClose();
 });
