@@ -3,7 +3,6 @@ package warifu
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 	"uuid"
 
@@ -114,7 +113,7 @@ func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettin
 		return nil
 	}
 	s.alreadyRan, *result = true, Claim{}
-	if err := c.releaseGivenUp(ctx, e, s, attempts, unreleased, decision); temporary(err) && decision == InDoubt {
+	if err := c.releaseGivenUp(ctx, attempts, unreleased); temporary(err) && decision == InDoubt {
 		failed := *err // the doubt may be this client's own, so do not report it
 		failed.Op, failed.NotApplied, failed.OnUnavailable = opClaim, true, FailClosed
 		return &failed
@@ -122,23 +121,13 @@ func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettin
 	return c.claimWithPending(ctx, e, s, record, result)
 }
 
-func (c *Client) releaseGivenUp(
-	ctx context.Context, e *Event, s claimSettings, attempts []*abandonedAttempt, unreleased *pendingCompletion, decision Decision,
-) *Error {
+func (c *Client) releaseGivenUp(ctx context.Context, attempts []*abandonedAttempt, unreleased *pendingCompletion) *Error {
 	if unreleased != nil {
 		if err := c.releases.deliver(ctx, unreleased); err != nil {
 			return err
 		}
 	}
-	for batch := range slices.Chunk(attempts, abandonBatch) {
-		if err := c.abandoned.send(ctx, batch); temporary(err) {
-			return err
-		} else if err != nil {
-			c.releaseByFence(ctx, e, s, attempts, decision)
-			break
-		}
-	}
-	return nil
+	return c.abandoned.sendAll(ctx, attempts, false)
 }
 
 // claimWithPending decides a claim. If this client has finished the event but the server has not

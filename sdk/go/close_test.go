@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 )
 
 func TestCloseWaitsForHandlersAndTheirCompletions(t *testing.T) {
@@ -79,8 +81,8 @@ func TestCloseWaitsForACanceledClaimAndReleasesItsGrant(t *testing.T) {
 		if err := <-closed; err != nil {
 			t.Error(err)
 		}
-		if f.rpcCount("Release") != 1 {
-			t.Errorf("%d Release calls, want 1 for the canceled claim's grant", f.rpcCount("Release"))
+		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {
+			t.Errorf("the event is %s, want it released", got)
 		}
 	})
 }

@@ -106,8 +106,6 @@
 //     drops new attempts and logs a warning.
 //   - [Client.Close] sends the reports for the last time, and logs how many remain. Nobody releases
 //     a claim that arrives after that.
-//   - With a server that predates abandoning, this client's next claim of the event releases the
-//     attempt. Once the event is in doubt, that needs the read scope.
 //
 // If a retry of the claim was granted or failed open, the client abandons the attempt only after
 // its release. It never abandons a [Client.Record] call, or an attempt whose ID you set with

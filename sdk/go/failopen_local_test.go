@@ -128,7 +128,7 @@ func TestClaimThatWillNotRunForbidsTheServerToFailOpen(t *testing.T) {
 		}
 		f.afterRPC = nil
 	})
-	// The claim only fetches an omitted result, or repeats a lost claim to release its grant.
+	// The claim only fetches an omitted result.
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newFailOpenClient(t)
 		f.editReply = func(m proto.Message) {
@@ -141,22 +141,10 @@ func TestClaimThatWillNotRunForbidsTheServerToFailOpen(t *testing.T) {
 			}
 		}
 		_, _ = c.Claim(t.Context(), event("fetched"))
-		lost := func(rpc string) error {
-			if rpc == "Claim" {
-				return connect.NewError(connect.CodeUnavailable, "reset by peer")
-			}
-			return nil
-		}
-		f.setPolicy("2", serverClosed)
-		time.Sleep(fakeRefresh)
-		synctest.Wait()
-		f.editReply, f.afterRPC = nil, lost
-		_, _ = c.Claim(t.Context(), event("withdrawn"), WithWait(time.Second))
-		synctest.Wait()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if !f.mu.failClosed["fetched"] || !f.mu.failClosed["withdrawn"] || len(f.mu.attempts["withdrawn"]) != 2 {
-			t.Errorf("FAIL_CLOSED by event = %v, attempts = %v; want it for both events, and 2 claims of withdrawn", f.mu.failClosed, f.mu.attempts)
+		if !f.mu.failClosed["fetched"] {
+			t.Error("the claim that fetches the result is not FAIL_CLOSED")
 		}
 	})
 }

@@ -81,14 +81,14 @@ func (r *abandoner) sendAll(ctx context.Context, attempts []*abandonedAttempt, p
 	return nil
 }
 
-// temporary reports whether err says nothing about the server's ability to abandon attempts. An
-// older server rejects the item as invalid, or does not know the call.
+// temporary reports whether err will pass. Any other error counts as an answer, so the attempt is
+// resent at the usual intervals and holds up no other.
 func temporary(err *Error) bool {
 	return err != nil && err.indeterminate() && !errors.Is(err.kind, ErrReply)
 }
 
 // send makes one request and records its answers. It returns the first error. It bypasses the
-// circuit breaker, because an older server's rejection would look like a working store.
+// circuit breaker, because an answer to a report does not show that the store accepts writes.
 func (r *abandoner) send(ctx context.Context, attempts []*abandonedAttempt) (first *Error) {
 	items := make([]*warifuv1.ReconcileItem, len(attempts))
 	for i, a := range attempts {
@@ -106,8 +106,8 @@ func (r *abandoner) send(ctx context.Context, attempts []*abandonedAttempt) (fir
 		case temporary(err):
 		case answer.GetState() == warifuv1.State_STATE_COMPLETED:
 			r.queue.Remove(a.key(), a)
-		case r.reschedule(a, released, time.Now()) && err != nil && a.fallback != nil:
-			a.fallback()
+		default:
+			r.reschedule(a, released, time.Now())
 		}
 	}
 	return first
@@ -124,11 +124,12 @@ func readAbandon(a *abandonedAttempt, result *warifuv1.ReconcileResult) (*warifu
 	return answer, nil
 }
 
-// abandonClaim gives up the attempt of a claim that may have been granted. claimErr may be nil.
-func (c *Client) abandonClaim(e *Event, s claimSettings, claimErr *Error, unbatched bool) {
-	a := &abandonedAttempt{consumer: e.Consumer, eventID: e.ID, id: s.attemptID}
-	if unbatched && claimErr != nil { // a batched claim's late response goes to abandonOrphan instead
-		a.fallback, a.settleAt = c.withdrawal(e, s, *claimErr), time.Now().Add(abandonSettleTime)
+// abandonClaim gives up the attempt of a claim that may have been granted. inFlight marks an unbatched
+// claim that failed. A batched claim's late response goes to abandonOrphan instead.
+func (c *Client) abandonClaim(e *Event, attemptID string, inFlight bool) {
+	a := &abandonedAttempt{consumer: e.Consumer, eventID: e.ID, id: attemptID}
+	if inFlight {
+		a.settleAt = time.Now().Add(abandonSettleTime)
 	}
 	c.abandoned.abandon(a)
 }
@@ -141,23 +142,14 @@ func (c *Client) abandonReleased(g *Grant) {
 	}
 }
 
-// abandonOrphan gives up a grant that arrived after its caller stopped waiting.
+// abandonOrphan gives up a grant that arrived after its caller stopped waiting. A caller that chose
+// the attempt ID can still use the grant.
 func (c *Client) abandonOrphan(call *claimCall) {
-	if g := orphanedGrant(call); g != nil {
-		c.abandoned.abandon(&abandonedAttempt{consumer: g.Consumer, eventID: g.EventID, id: g.AttemptID, fallback: func() {
-			c.background.Go(func() { _ = c.releaseUnused(context.Background(), g, true) }) // releaseUnused logs the error
-		}})
-	}
-}
-
-// orphanedGrant returns the call's grant, unless its caller chose the attempt ID and can still use it.
-func orphanedGrant(call *claimCall) *Grant {
 	if call.Err != nil || !call.Item.generatedID {
-		return nil
+		return
 	}
 	result, err := readClaim(&call.Item.request, call.Reply.GetClaim(), call.SentAt)
-	if err != nil || result.Decision != Granted || result.Grant.Recorded {
-		return nil
+	if g := &result.Grant; err == nil && result.Decision == Granted && !g.Recorded {
+		c.abandoned.abandon(&abandonedAttempt{consumer: g.Consumer, eventID: g.EventID, id: g.AttemptID})
 	}
-	return &result.Grant
 }

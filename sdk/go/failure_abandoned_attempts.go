@@ -3,7 +3,6 @@ package warifu
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/leases"
@@ -34,11 +33,6 @@ const (
 type abandonedAttempt struct {
 	consumer, eventID, id string
 	addedAt               time.Time
-	// fallback, if set, tries to release the attempt on a server that cannot abandon it. It must
-	// not block.
-	fallback func()
-	// triedByFence keeps Client.releaseByFence from trying the attempt again.
-	triedByFence atomic.Bool
 
 	// These are guarded by abandoner.mu.
 	answeredAt time.Time // of the server's first answer
@@ -83,19 +77,17 @@ func (r *abandoner) filter(keep func(*abandonedAttempt) bool) []*abandonedAttemp
 	return slices.DeleteFunc(r.queue.All(), func(a *abandonedAttempt) bool { return !keep(a) })
 }
 
-// reschedule sets the next send after an answer, and reports whether it was the first answer. The
-// delay grows fourfold.
-func (r *abandoner) reschedule(a *abandonedAttempt, released bool, now time.Time) (first bool) {
+// reschedule sets the next send after an answer. The delay grows fourfold.
+func (r *abandoner) reschedule(a *abandonedAttempt, released bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if first = a.answeredAt.IsZero(); first {
+	if a.answeredAt.IsZero() {
 		a.answeredAt = now
 	}
 	if released {
 		a.settleAt = time.Time{}
 	}
 	a.dueAt = now.Add(min(max(3*now.Sub(a.answeredAt), abandonDelayMin), abandonDelayMax))
-	return first
 }
 
 // expire removes the attempts that have reached their time limit, and returns how many of them the

@@ -16,8 +16,7 @@ import (
 )
 
 // A client abandons an attempt whose claim or release had no reply, by reporting it in a Reconcile
-// call. The fake rejects that report like an older server, so these tests cover the fallback: the
-// client repeats the claim and releases its grant. Package warifutest tests the real server.
+// call. Package warifutest tests that with the real server.
 
 // loseClaim claims event "e". The server applies the claim, but the reply is lost. The event has the
 // Hold policy, so an expired lease puts it in doubt and allows no takeover.
@@ -44,7 +43,7 @@ func loseRelease(t *testing.T, c *Client, f *fakeServer, opts ...ClaimOption) {
 	}
 }
 
-func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
+func TestLostClaimDoesNotBlockConcurrentRedeliveries(t *testing.T) {
 	t.Parallel()
 	for _, delay := range []time.Duration{time.Second, 2 * fakeLease} {
 		for _, wait := range []time.Duration{0, time.Second} {
@@ -74,32 +73,13 @@ func TestLostClaimDoesNotBlockRedeliveryOnAnOlderServer(t *testing.T) {
 	}
 }
 
-// In a fleet of mixed versions, a later report can reach a server that knows it.
-func TestAttemptIsStillReportedAfterTheFallback(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
-		loseClaim(t, c, f)
-		f.editRecord("e", func(r *fakeRecord) { r.attempt = uuid.New().String() }) // another attempt now holds the event
-		for range 3 {
-			if claim, err := c.Claim(t.Context(), event("e")); claim.Decision != InProgress {
-				t.Fatalf("Claim = %s, %v; want InProgress", claim.Decision, err)
-			}
-		}
-		reports := f.rpcCount("Reconcile")
-		time.Sleep(time.Minute)
-		if f.rpcCount("Reconcile") == reports || f.rpcCount("Claim") != 1 {
-			t.Errorf("%d later reports and %d repeated claims, want some reports and 1 claim", f.rpcCount("Reconcile")-reports, f.rpcCount("Claim"))
-		}
-	})
-}
-
 // A waiting claim may still be granted after the first report, so Close reports it again.
 func TestCloseRepeatsTheReportForALongPollInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, f := newClientAndFake(t, WithRetry(RetryPolicy{Tries: 1}))
 		loseClaim(t, c, f, WithWait(time.Second))
+		f.editRecord("e", func(r *fakeRecord) { r.attempt = uuid.New().String() }) // the claim has not been decided yet
 		start := time.Now()
 		_ = c.Close() // the cleanup checks the error
 		if took := time.Since(start); took < abandonSettleTime || took > time.Second || f.rpcCount("Reconcile") < 3 {

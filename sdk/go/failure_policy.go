@@ -40,7 +40,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	case result.Decision == Granted, result.Decision == Unprotected:
 		result.Grant.unanswered = true // Client.release abandons the attempt if it has no effect
 	default:
-		c.abandonClaim(e, s, err, s.wait != 0)
+		c.abandonClaim(e, s.attemptID, err != nil && s.wait != 0)
 	}
 	if undecided {
 		return err
@@ -167,7 +167,7 @@ func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettin
 	s.failClosed = true // the event is completed, so it must not fail open
 	full, err := c.requests.claimUnbatched(ctx, e, s, record)
 	if mayBeGranted(&full, err) && full.Decision != Granted && s.generatedID && record == nil {
-		c.abandonClaim(e, s, err, true)
+		c.abandonClaim(e, s.attemptID, err != nil)
 	}
 	if err != nil || full.Decision != Duplicate && full.Decision != Granted {
 		c.log.WarnContext(ctx, "warifu: failed to fetch a stored result", "consumer", e.Consumer, "error", err)

@@ -347,6 +347,10 @@ func (f *fakeServer) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest
 		f.mu.reconcileSizes = append(f.mu.reconcileSizes, len(r.GetItems()))
 		out := &warifuv1.ReconcileResponse{ProtocolVersion: 1}
 		for _, item := range r.GetItems() {
+			if item.GetEvidence() == warifuv1.Evidence_EVIDENCE_NOT_STARTED {
+				out.Results = append(out.Results, &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Reconcile{Reconcile: f.abandon(item)}})
+				continue
+			}
 			if fault := f.refuseRun(item); fault != nil {
 				out.Results = append(out.Results, &warifuv1.ReconcileResult{Result: &warifuv1.ReconcileResult_Error{Error: fault}})
 				continue
@@ -357,10 +361,18 @@ func (f *fakeServer) Reconcile(ctx context.Context, r *warifuv1.ReconcileRequest
 	})
 }
 
-func (f *fakeServer) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
-	if r.GetEvidence() == warifuv1.Evidence_EVIDENCE_NOT_STARTED { // like a server that predates abandoning
-		return &warifuv1.ItemError{Code: "invalid_argument", Info: &warifuv1.ErrorInfo{Reason: warifuv1.Reason_REASON_INVALID_FIELD, Field: "ran_at"}}
+// abandon releases the event if the attempt holds it.
+func (f *fakeServer) abandon(r *warifuv1.ReconcileItem) *warifuv1.ReconcileAnswer {
+	rec := f.mu.records[r.GetEventId()]
+	out := &warifuv1.ReconcileAnswer{Consumer: r.GetConsumer(), EventId: r.GetEventId(), Settlement: warifuv1.Settlement_SETTLEMENT_UNCHANGED}
+	if rec != nil && rec.attempt == r.GetAttemptId() && rec.state == warifuv1.State_STATE_IN_PROGRESS {
+		rec.state, out.Settlement = warifuv1.State_STATE_RELEASED, warifuv1.Settlement_SETTLEMENT_RELEASED
 	}
+	out.State = rec.stateOf()
+	return out
+}
+
+func (f *fakeServer) refuseRun(r *warifuv1.ReconcileItem) *warifuv1.ItemError {
 	if f.failReconcileItem == nil {
 		return nil
 	}

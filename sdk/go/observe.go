@@ -43,9 +43,6 @@ import (
 //     verify.
 //   - A Lambda handler waits up to 1 s for its reports before it returns.
 //
-// A server that predates observe mode stores the reports, but shows them as ordinary duplicates and
-// mismatches.
-//
 // Problems are counted in [Client.Observed], and each kind is logged at most once a minute. Without
 // [WithLogger], they go to slog.Default.
 func WithObserve(on bool) Option {

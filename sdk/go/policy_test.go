@@ -106,7 +106,7 @@ func TestCachedPolicySurvivesAnOutageButNotADenial(t *testing.T) {
 		{"never fetched, fail-open client", storeUnavailableError(t, true), false, FailOpen, FailOpen, false},
 		{"last known", storeUnavailableError(t, true), true, AsDeclared, FailOpen, true},
 		{"last known, stricter client", storeUnavailableError(t, true), true, FailClosed, FailClosed, true},
-		{"an older server", connect.NewError(connect.CodeUnimplemented, ""), false, AsDeclared, FailClosed, false},
+		{"an unknown call", connect.NewError(connect.CodeUnimplemented, ""), false, AsDeclared, FailClosed, false},
 		{"permission denied", connect.NewError(connect.CodePermissionDenied, ""), true, AsDeclared, FailClosed, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

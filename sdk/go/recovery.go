@@ -28,8 +28,8 @@ type Doubt struct {
 // The decision is InProgress until delay has passed since the lease expired. An effect that becomes
 // visible later can repeat, so allow for a request in flight, a paused worker and a lookup that lags.
 //
-// The consumer's policy must be HOLD, or the call returns [ErrInvalid]. With a server that predates
-// recovery, the event stays in doubt. [Client.Record] ignores this option.
+// The consumer's policy must be HOLD, or the call returns [ErrInvalid]. [Client.Record] ignores
+// this option.
 //
 // For [DoJSON], return a JSON body with the content type "application/json".
 func WithRecovery(delay time.Duration, lookup func(ctx context.Context, d Doubt) (done Completion, found bool, err error)) ClaimOption {

@@ -161,7 +161,7 @@ func TestRecoveryLookupResolvesDoubtWithoutChargingTwice(t *testing.T) {
 			p.duringLookup = func() { p.server.StoreOutage() }
 			p.deliver(warifu.ErrUnavailable, 0, warifu.StateUnknown)
 		},
-		"the server offers no recovery": func(p *paymentTest) { // like an older server
+		"the server offers no recovery": func(p *paymentTest) {
 			c, err := p.client.Claim(p.Context(), p.event, warifu.WithRecovery(0, p.lookup), warifu.WithAttemptID(p.first.AttemptID))
 			if c.Decision != warifu.InDoubt || p.lookups != 0 {
 				p.Errorf("Claim = %s, %v after %d lookups; want InDoubt without a lookup", c.Decision, err, p.lookups)

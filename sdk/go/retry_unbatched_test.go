@@ -79,20 +79,19 @@ func TestReportedWaitIsClampedToTheRoundTrip(t *testing.T) {
 }
 
 // A waiting claim is sent alone. If it may have been granted but its caller gets no response, the
-// client repeats it and releases the grant.
+// client abandons the attempt.
 func TestWaitingClaimsUndeliveredGrantIsReleased(t *testing.T) {
 	t.Parallel()
 	own := WithAttemptID("7d444840-9dc0-4bdf-8b72-1f0a3b6f1d11")
 	for _, tt := range []struct {
-		name    string
-		lost    error // replaces the response; with nil, the caller cancels
-		opts    []ClaimOption
-		record  bool           // calls Record, which claims and completes at once
-		state   warifuv1.State // the event's final state
-		repeats int            // repeated claims
+		name   string
+		lost   error // replaces the response; with nil, the caller cancels
+		opts   []ClaimOption
+		record bool           // calls Record, which claims and completes at once
+		state  warifuv1.State // the event's final state
 	}{
-		{name: "the caller canceled", state: warifuv1.State_STATE_RELEASED, repeats: 1},
-		{name: "the response was lost", lost: connect.NewError(connect.CodeUnavailable, "reset by peer"), state: warifuv1.State_STATE_RELEASED, repeats: 1},
+		{name: "the caller canceled", state: warifuv1.State_STATE_RELEASED},
+		{name: "the response was lost", lost: connect.NewError(connect.CodeUnavailable, "reset by peer"), state: warifuv1.State_STATE_RELEASED},
 		{name: "reported as not applied", lost: storeUnavailableError(t, true), state: warifuv1.State_STATE_IN_PROGRESS},
 		{name: "the caller's attempt ID", opts: []ClaimOption{own}, state: warifuv1.State_STATE_IN_PROGRESS},
 		{name: "recorded", record: true, state: warifuv1.State_STATE_COMPLETED},
@@ -126,8 +125,8 @@ func TestWaitingClaimsUndeliveredGrantIsReleased(t *testing.T) {
 				if err := c.Close(); err != nil { // waits for the release
 					t.Error(err)
 				}
-				if got := f.record("e").stateOf(); got != tt.state || f.rpcCount("BatchClaim") != tt.repeats {
-					t.Errorf("the event is %s after %d requests, want %s after %d", got, f.rpcCount("BatchClaim"), tt.state, tt.repeats)
+				if got := f.record("e").stateOf(); got != tt.state || f.rpcCount("BatchClaim") != 0 {
+					t.Errorf("the event is %s after %d repeated claims, want %s after none", got, f.rpcCount("BatchClaim"), tt.state)
 				}
 			})
 		})

@@ -1,6 +1,5 @@
 import { defineConfig } from "vitest/config";
 import { soak } from "./test/soak.js";
-import { resolveReleased } from "./test/versions/mixed.js";
 import { resolveFrom } from "./test/versions/resolve.js";
 
 // These patterns assign each test file to exactly one of the Vitest projects below. "default" gets all remaining files.
@@ -81,17 +80,6 @@ const versionProjects = [
   },
 }));
 
-/** The tests of what a handler and its consumer do together. */
-const handlerTests = "test/consumer/{attempt,crash,crash-hold,crash-last-try,finished-runs,handler,lambda,observe,position-reuse,recovery,replay,retry-schedule,shutdown,wrapper}.test.ts";
-/** These repeat them with one side from the released commit. */
-const mixedProjects = [
-  { name: "mixed-released-handler", modules: ["consumer/handler", "consumer/inbox-handler"] },
-  { name: "mixed-released-consumer", modules: ["consumer/consumer", "brokers/sqs-lambda"] },
-].map(({ name, modules }) => ({
-  plugins: [resolveReleased(modules)],
-  test: { ...sharedProcess, name, include: [handlerTests] },
-}));
-
 export default defineConfig({
   test: {
     globalSetup: ["test/global-setup.ts"],
@@ -109,7 +97,6 @@ export default defineConfig({
         },
       },
       ...versionProjects,
-      ...mixedProjects,
       ...Object.entries({ workers: "true", "workers-http": "false" }).map(([name, streams]) => ({
         test: { ...common, name, include: [workerSoak], execArgv: [], env: { WARIFU_SOAK_STREAMS: streams } },
       })),

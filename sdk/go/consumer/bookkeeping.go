@@ -117,9 +117,6 @@ func (h *serviceHandler) record(ctx context.Context, e warifu.Event, body []byte
 		result, err = h.client.Do(ctx, e, complete)
 		return err
 	})
-	if errors.Is(err, warifu.ErrInDoubt) { // a worker died during a call to a server that applies HOLD to bookkeeping events
-		result, err = h.client.Do(ctx, e, complete, warifu.WithRecovery(0, noEffect))
-	}
 	if errors.Is(err, errNotRecorded) {
 		err = nil
 	}
@@ -144,8 +141,4 @@ func tryEventTimes(e *warifu.Event, claim func() error) error {
 // isRefused reports whether no retry can record the bookkeeping event.
 func isRefused(err error) bool {
 	return errors.Is(err, warifu.ErrInvalid) || errors.Is(err, warifu.ErrMismatch) || errors.Is(err, warifu.ErrTooOld) || errors.Is(err, warifu.ErrInDoubt)
-}
-
-func noEffect(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
-	return warifu.Completion{}, false, nil
 }

@@ -20,7 +20,7 @@ func markerID(eventID string, replay bool) string {
 	return id
 }
 
-// crashRecordNames is a stored format, which released workers read too.
+// crashRecordNames is a stored format.
 var crashRecordNames = map[delivery.CrashRecord]string{
 	delivery.AloneRecord: "alone", delivery.ParkedRecord: "parked", delivery.WaitingRecord: "held",
 	delivery.TriedRecord: "tried", delivery.DeadRecord: "dead",

@@ -24,9 +24,9 @@ func (a *attempt) marker(e warifu.Event) warifu.Event {
 	return e
 }
 
-func (a *attempt) claimMarker(ctx context.Context, eventLapsed bool) delivery.InputKind {
+func (a *attempt) claimMarker(ctx context.Context) delivery.InputKind {
 	of := &a.admitting
-	expired, release, err := claimMarker(ctx, of.handler.client, a.marker(*of.event), eventLapsed)
+	expired, release, err := claimMarker(ctx, of.handler.client, a.marker(*of.event))
 	of.releaseMarker, of.postponedBy = release, err
 	switch {
 	case err != nil:
@@ -39,7 +39,7 @@ func (a *attempt) claimMarker(ctx context.Context, eventLapsed bool) delivery.In
 
 // claimMarker claims a marker, and returns a function that releases it. It reports a crash if the previous
 // lease expired. It returns an error if the claim fails for a reason that can pass, such as a full store.
-func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event, eventLapsed bool) (crashed bool, unmark func(), _ error) {
+func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event) (crashed bool, unmark func(), _ error) {
 	call, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 	var c warifu.Claim
@@ -48,13 +48,6 @@ func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event
 		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithWait(2*markerLease))
 		return cmp.Or(err, c.Err())
 	})
-	// Under HOLD, an earlier server leaves the marker in doubt. Its event can still be granted, by recovery or
-	// because its record predates that policy. If the event's own lease has not expired, an operator has
-	// dealt with that crash.
-	inDoubt := c.Decision == warifu.InDoubt
-	if inDoubt {
-		c, err = client.Claim(call, marker, warifu.WithLease(markerLease), warifu.WithRecovery(0, noEffect))
-	}
 	if c.Decision == warifu.InProgress { // an earlier run has lost the event's lease, but is still alive
 		return false, func() {}, warifu.ErrInProgress
 	}
@@ -62,9 +55,9 @@ func claimMarker(ctx context.Context, client *warifu.Client, marker warifu.Event
 		if errors.Is(err, warifu.ErrInvalid) {
 			err = nil
 		}
-		return inDoubt && eventLapsed, func() {}, err
+		return false, func() {}, err
 	}
-	return c.Grant.Takeover == warifu.LeaseLapsed && (eventLapsed || !inDoubt), holdMarker(ctx, client, marker, c.Grant), nil
+	return c.Grant.Takeover == warifu.LeaseLapsed, holdMarker(ctx, client, marker, c.Grant), nil
 }
 
 // holdMarker renews the marker until the returned function releases it. It goes on after ctx has ended,

@@ -11,9 +11,9 @@ import (
 // The loop detects a handler that crashes its worker with two kinds of events of its own. A marker is
 // claimed during a run, so its expired lease shows a crash. A crash record stores the verdict.
 //
-// An earlier server applies HOLD to them, so an expired lease puts them in doubt and blocks ordinary
-// claims. Ordinary event IDs stand in for that here.
-func TestCrashMarkerAndRecordInDoubtCanStillBeWritten(t *testing.T) {
+// The store may hold one that was written under HOLD and is in doubt. It must not hold up its message.
+// Ordinary event IDs stand in for that here.
+func TestCrashMarkerAndRecordInDoubtAreSkipped(t *testing.T) {
 	t.Parallel()
 	server := warifutest.NewServer(t)
 	server.Consumer("orders", warifutest.Policy{Hold: true})
@@ -26,16 +26,10 @@ func TestCrashMarkerAndRecordInDoubtCanStillBeWritten(t *testing.T) {
 	}
 	server.Clock.Advance(time.Minute)
 
-	crashed, unmark, err := claimMarker(t.Context(), client, marker, true) // the event's own lease has expired too
-	if err != nil || !crashed {
-		t.Fatalf("claimMarker = %v, %v; want it to report a crash", crashed, err)
+	if crashed, _, err := claimMarker(t.Context(), client, marker); err != nil || crashed {
+		t.Errorf("claimMarker = %v, %v; want no crash and no error", crashed, err)
 	}
-	unmark()
-	if _, err := (&serviceHandler{client: client}).record(t.Context(), crashRecord, []byte("1")); err != nil {
-		t.Fatal(err)
-	}
-	m, v := server.Lookup("orders", marker.ID).State, server.Lookup("orders", crashRecord.ID).State
-	if m != warifu.StateReleased || v != warifu.StateCompleted {
-		t.Errorf("the marker is %v and the crash record %v, want released and completed", m, v)
+	if _, err := (&serviceHandler{client: client}).record(t.Context(), crashRecord, []byte("1")); !isRefused(err) {
+		t.Errorf("record = %v, want a refusal", err)
 	}
 }

@@ -119,10 +119,9 @@
 // A crash or a lost confirmation leaves an extra copy. A worker drops a parked copy once it has
 // parked a later one.
 //
-// Copies from earlier SDK versions lack the header. If the ID of such a copy depends on Message.Raw
+// A stored copy may lack the header. If the ID of such a copy depends on Message.Raw
 // and Warifu has no record of it, the loop dead-letters it as [ReasonNoID] without a run. Under
-// HOLD, the copy's ID then appears as in doubt, and you can resolve it as done. If you use
-// broker-assigned IDs, upgrade all workers of a queue together.
+// HOLD, the copy's ID then appears as in doubt, and you can resolve it as done.
 //
 // If a copy exceeds a size or header limit, the loop drops [HeaderError], then all its headers but
 // [HeaderReason], and then all of them. The body and the producer's headers stay. To avoid these

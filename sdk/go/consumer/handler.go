@@ -118,7 +118,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	var run grantedRun
 	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
 		return h.handleGrant(ctx, a, &e, m, &g, &run)
-	}, h.claimOptions(a, &e, m)...)
+	}, h.claimOptions(a, m)...)
 	h.finished.update(&e, &run.grant, &result)
 	a.noteFinished(&e, result.Accepted, &h.finished)
 	failed := run.ran && !result.Applied

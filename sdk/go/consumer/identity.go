@@ -15,9 +15,8 @@ import (
 // identity derived from them, so HeaderIdentity carries the original identity.
 
 // dueField marks a HeaderIdentity as written by the consumer. When the consumer parks a message, it
-// ends that header with dueField and the value of the copy's HeaderRetryAt. Earlier SDK versions
-// parked a message without replacing the header, so a header that lacks the matching value may hold
-// whatever the producer put there.
+// ends that header with dueField and the value of the copy's HeaderRetryAt. A stored copy whose
+// header lacks the matching value may hold whatever the producer put there.
 const dueField = "&due="
 
 var errIdentityLost = errors.New("the copy does not have its original event ID, so the handler did not run; " +
@@ -31,7 +30,7 @@ func (j *job) identify() (Reason, error) {
 	}
 	if j.DeadLetters {
 		reason, err := j.identifyDeadLetter()
-		if err == nil && j.Message.Header(HeaderReason) == string(ReasonMismatch) { // earlier releases dead-letter a reused position
+		if err == nil && j.Message.Header(HeaderReason) == string(ReasonMismatch) { // a stored dead letter may be at a reused position
 			err = j.addEntryDigest()
 		}
 		return reason, err

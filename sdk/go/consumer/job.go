@@ -99,7 +99,7 @@ func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
 		case delivery.Isolate:
 			in.Kind = j.attempt.isolate(ctx)
 		case delivery.ClaimMarker:
-			in.Kind = j.attempt.claimMarker(ctx, effect.Lapsed)
+			in.Kind = j.attempt.claimMarker(ctx)
 		case delivery.ReadRecord, delivery.WriteRecord:
 			j.exchangeCrashRecord(ctx, effect, in)
 		case delivery.RecordProgress:

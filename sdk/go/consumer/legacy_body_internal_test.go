@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// LegacyBody is the text that an earlier release gave to the ID and digest functions. Their
+// LegacyBody is the text from which the ID and digest functions derived stored records. Their
 // results must not change in an upgrade, so it is preferred. An empty body probes whether a function
 // reads the text at all.
 func TestLegacyBodyIsUsedIfTheFunctionCanReadIt(t *testing.T) {

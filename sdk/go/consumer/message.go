@@ -23,7 +23,7 @@ type Message struct {
 	Key     string
 	Headers map[string]string
 	Body    []byte
-	// LegacyBody is the text that earlier releases of an adapter gave as Body, or nil if it is the
+	// LegacyBody is the form of Body from which stored records were derived, or nil if it is the
 	// same. Config.ID and Config.Digests get it as Body first, so that stored records still match.
 	// They get Body itself if they fail on that text or ignore it.
 	LegacyBody []byte

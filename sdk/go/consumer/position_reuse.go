@@ -159,8 +159,8 @@ func (j *job) requalify(ctx context.Context, a *attempt, result *Attempt) bool {
 	return true
 }
 
-// agreeOnEntry gives a message one qualified ID in the source and in a replay, where a dead letter of an
-// earlier release has no stamp. Whichever comes first records its digest in a bookkeeping event.
+// agreeOnEntry gives a message one qualified ID in the source and in a replay, where a stored dead letter
+// may have no stamp. Whichever comes first records its digest in a bookkeeping event.
 func (j *job) agreeOnEntry(ctx context.Context) (warifu.Digest, error) {
 	entry, unstamped := j.reuse.entry, entryDigest(j.identity.ID, "", j.Message.Body)
 	record := j.event()

@@ -99,7 +99,7 @@ func TestReusedPositionStaysADuplicateAfterTheFirstRecordExpires(t *testing.T) {
 	})
 }
 
-// An earlier release stored no stamp. Only a different digest then shows a reused position.
+// A stored record may have no stamp. Only a different digest then shows a reused position.
 func TestPositionsStoredByAnEarlierReleaseStayValid(t *testing.T) {
 	t.Parallel()
 	for _, digests := range [][]warifu.Digest{nil, {digest.Raw([]byte("old"))}} {

@@ -22,18 +22,18 @@ type recovery struct {
 }
 
 // claimOptions returns the handler's options, with any recovery bound to the message.
-func (h *serviceHandler) claimOptions(a *attempt, e *warifu.Event, m *Message) []warifu.ClaimOption {
+func (h *serviceHandler) claimOptions(a *attempt, m *Message) []warifu.ClaimOption {
 	opts := h.opts
 	for i, opt := range h.opts {
 		if r, ok := opt.(*recovery); ok && r.lookup != nil {
 			opts = slices.Clone(opts)
-			opts[i] = r.bind(h.client, a, *e, m)
+			opts[i] = r.bind(a, m)
 		}
 	}
 	return opts
 }
 
-func (r *recovery) bind(client *warifu.Client, a *attempt, e warifu.Event, m *Message) warifu.ClaimOption {
+func (r *recovery) bind(a *attempt, m *Message) warifu.ClaimOption {
 	type answer struct {
 		done  warifu.Completion
 		found bool
@@ -48,12 +48,6 @@ func (r *recovery) bind(client *warifu.Client, a *attempt, e warifu.Event, m *Me
 		a.update(func() { a.lookupErr = err })
 		if err != nil && a.job != nil && !isUnavailable(err) {
 			a.job.log().WarnContext(ctx, "warifu: recovery lookup failed", "error", err)
-		}
-		if err == nil && got.found && d.Attempt > 2 {
-			// The attempt may have been an isolated run. No further run would clear the marker that
-			// it left in doubt.
-			_, unmark, _ := claimMarker(ctx, client, a.marker(e), false) // after an error, the marker stays in doubt
-			unmark()
 		}
 		return got.done, got.found, err
 	})

@@ -36,7 +36,7 @@ var table = tables.Set{
 }
 
 // The "_heads" index finds the first unpublished event of each ordering key. It is optional,
-// because tables created by older releases lack it.
+// because an existing table of version 1 may lack it.
 const (
 	headsSuffix = "_heads"
 	headsFile   = "schema/3_order_heads.postgres.sql"

@@ -24,10 +24,10 @@
 //
 // A body whose JSON form is a string has no quotes.
 //
-// Earlier releases gave a typed body as Go's fmt text, such as map[id:o-7 total:1200], which is now
-// in Message.LegacyBody. The consumer's ID and Digests functions get that text first, so stored results
-// still match and old and new workers can share a queue. A function gets the JSON if it fails on the
-// text or ignores it, as a JSON parser does. The default digest hashes the text, which shows nested
+// Message.LegacyBody has a typed body as Go's fmt text, such as map[id:o-7 total:1200]. The consumer's
+// ID and Digests functions get that text first, because stored records have IDs and digests that were
+// derived from it. A function gets the JSON if it fails on the text
+// or ignores it, as a JSON parser does. The default digest hashes the text, which shows nested
 // timestamps in the worker's time zone. If your workers' zones differ, set Digests to a JSON scheme.
 //
 // # Types that the AMQP library lacks

@@ -33,7 +33,7 @@ func readBodies(m *amqp.Message) (body, legacy []byte, _ error) {
 			return body, nil, errUnreadable
 		}
 	}
-	body, _ = bodies(&original) // no release could read it, so it needs no legacy text
+	body, _ = bodies(&original) // no stored record was derived from its fmt text
 	return body, nil, nil
 }
 

@@ -92,7 +92,7 @@ func (s *session) commit(ctx context.Context, offsets []progress, inTransaction 
 }
 
 // metadata lists the unfinished offsets or, without any, names the log. It cannot hold both, because
-// workers of earlier releases would then ignore the list.
+// the stored format of the list allows nothing else.
 func (s *session) metadata(c commit, log logID) *string {
 	if len(c.open) > 0 || s.prefixOnly.Load() {
 		return new(c.metadata())

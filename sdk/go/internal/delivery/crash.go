@@ -111,7 +111,7 @@ func (m *machine) decline(effect, next EffectKind) {
 
 func (m *machine) gather(kind EffectKind, r CrashRecord) {
 	m.evidence.call, m.evidence.record = kind, r
-	m.await(Admitting, Effect{Kind: kind, Record: r, Lapsed: kind == ClaimMarker && m.crashes.lapsed})
+	m.await(Admitting, Effect{Kind: kind, Record: r})
 }
 
 func (m *machine) gatherSchedule(kind EffectKind, attempt uint32) {

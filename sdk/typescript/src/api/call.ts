@@ -52,7 +52,6 @@ export interface ClaimOptions extends CallOptions {
 
 /**
  * Resolves an event in doubt by looking its effect up. The consumer's policy must be HOLD, or the call throws INVALID.
- * With a server that predates recovery, the event stays in doubt.
  * For `doJSON`, the lookup must return a JSON body with the content type "application/json".
  */
 export interface Recovery {

@@ -11,7 +11,7 @@ import { FailureHandler } from "../failure-policy/failure-policy.js";
 import { PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { PolicyCache } from "../failure-policy/policy-cache.js";
 import type { CallRunner } from "../retry/retry.js";
-import { ClaimCalls, releaseTimeoutMs } from "../retry/claim-calls.js";
+import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
@@ -19,6 +19,8 @@ import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
 import { type Try, Failure } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
 import { claimWithRecovery } from "./recovery.js";
+
+const releaseTimeoutMs = 5000;
 
 /** The time that `close` allows for abandoned attempts if earlier steps have used up its timeout. */
 const abandonCloseMinMs = 1000;
@@ -39,7 +41,7 @@ export class ClaimLifecycle {
     const claimCalls = new ClaimCalls(runner, (grant, generatedId) => this.releaseUnused(grant, null, generatedId));
     this.#abandoner = claimCalls.abandoner;
     this.pending = new PendingCompletions(runner, (scope, grant, prepared) => this.complete(scope, grant, prepared));
-    this.#abandoned = new AbandonedAttempts(runner, claimCalls, this.calls, this.release.bind(this));
+    this.#abandoned = new AbandonedAttempts(runner, claimCalls.abandoner, this.release.bind(this));
     this.failures = new FailureHandler(runner, policies, claimCalls, this.pending);
   }
 

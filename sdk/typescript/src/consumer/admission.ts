@@ -4,16 +4,18 @@ import type { Doer, Handler } from "../api/call.js";
 import type { Grant, Takeover, WarifuEvent } from "../api/event.js";
 import { retryable } from "../do/handler-error.js";
 import { deadline } from "../runtime/clock.js";
+import { version } from "../version.js";
 import { advance } from "./advance.js";
 import { recordsOf } from "./bookkeeping.js";
 import { exchangeCrashRecord, exchangeSchedule } from "./bookkeeping-calls.js";
+import { markerId } from "./bookkeeping-names.js";
 import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
 import { awaitCarried, mayHaveUnreadCopies, shareCompletion } from "./carried-completion-race.js";
-import { type Admission, claimMarker, markerOf } from "./crash-marker.js";
+import { type Admission, claimMarker, MarkerHeldError } from "./crash-marker.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { keyOf } from "./finished-runs.js";
-import { type Attempt, postponedAttempt } from "./handler.js";
+import type { Attempt } from "./handler.js";
 import type { Job } from "./job.js";
 import type { ServiceClient } from "./supervisor.js";
 
@@ -29,16 +31,19 @@ class PostponedError extends Error {
   }
 }
 
+function postponedAttempt({ error }: Admission): Attempt {
+  return error === undefined || error instanceof MarkerHeldError ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error };
+}
+
 export function unwrapPostponed(attempt: Attempt): Attempt {
   const cause = attempt.outcome === "UNDECIDED" && attempt.error instanceof Error && attempt.error.cause;
   return cause instanceof PostponedError ? cause.attempt : attempt;
 }
 
 export class Admitter {
-  suspicion = "unsuspected";
+  readonly version = version;
+  rejected = false;
   protected ended = false;
-  /** True once a service handler has asked about a grant. */
-  protected asked = false;
   /** Releases the isolation lock. */
   protected unlock: (() => void) | undefined;
   /** A wrapping handler can call `handle` several times at once, and even after it has returned. */
@@ -46,10 +51,6 @@ export class Admitter {
   #gathering: Promise<Effect> | undefined;
 
   constructor(protected readonly job: Job) {}
-
-  get role(): "deadLetter" | undefined {
-    return this.job.from === "deadLetter" ? "deadLetter" : undefined;
-  }
 
   /** `admitGrant` gets neither the client nor the event, so this notes them. */
   adapt(client: ServiceClient): Doer {
@@ -111,7 +112,6 @@ export class Admitter {
   async admitGrant(grant: Grant): Promise<Grant | undefined> {
     const admission = this.#admissions.find((open) => open.grant === grant);
     if (admission === undefined) throw new Error("the grant does not come from the adapted client");
-    this.asked = true;
     while (this.#gathering !== undefined) await this.#gathering;
     // A grant describes only the attempt before it.
     let effect: Effect = { kind: "run", lapsed: !grant.unprotected && grant.attempt > 2 };
@@ -125,14 +125,10 @@ export class Admitter {
     return effect.lapsed && !grant.unprotected ? { ...grant, takeover: "LEASE_LAPSED" } : grant;
   }
 
-  needsMarker(): boolean {
-    return false;
-  }
-
   admitCount(unfinished: number): boolean {
     if (this.ended || this.#gathering !== undefined) return true;
     const { kind } = advance(this.job, { kind: "counted", unfinished }, this.job.loop.abort.signal);
-    if (kind === "reject") this.suspicion = "crashedParked";
+    if (kind === "reject") this.rejected = true;
     return kind === "run";
   }
 
@@ -165,7 +161,8 @@ export class Admitter {
       return result;
     }
     try {
-      admission.marker = await claimMarker(client, markerOf(event, this), lease, effect.lapsed);
+      const marker = { ...event, id: markerId(event.id, this.job.from === "deadLetter") };
+      admission.marker = await claimMarker(client, marker, lease);
       return { kind: admission.marker?.crashed ? "found" : "absent" };
     } catch (error) {
       admission.error = error;

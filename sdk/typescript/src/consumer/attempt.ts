@@ -14,7 +14,7 @@ import { type Attempt, isUnavailable } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
-import { HandlerTimeoutError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { HandlerTimeoutError, mixedVersionsError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { unlessAborted } from "./wait.js";
 
 /** How long an isolated handler may block other messages. */
@@ -27,7 +27,7 @@ export async function claim(job: Job, effect: Effect): Promise<Input> {
   const attempt = await runner.run(event);
   if (attempt === undefined) return { kind: "interrupted", applied: runner.finished };
   let result: Attempt | undefined = unwrapPostponed(attempt);
-  job.record = runner.record;
+  job.record = runner.records;
   if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, runner.reuseCertain);
   if (result === undefined) return { kind: "renamed" };
   const { kind, cause } = classify(event, result, Date.now());
@@ -86,7 +86,7 @@ class AttemptRunner extends Admitter implements Supervisor {
   outcomeUnknown = false;
   rolledBack = false;
   reuseCertain = false;
-  record?: RecordStore;
+  records?: RecordStore;
   /** True once a service handler has returned its completion. */
   finished = false;
   #supervised = false;
@@ -97,6 +97,10 @@ class AttemptRunner extends Admitter implements Supervisor {
     readonly qualified?: WarifuEvent,
   ) {
     super(job);
+  }
+
+  set record(_: unknown) {
+    throw mixedVersionsError();
   }
 
   get counting(): Set<string> {
@@ -183,17 +187,11 @@ class AttemptRunner extends Admitter implements Supervisor {
     job.warn("handler abandoned, because it ignores its cancellation");
     try {
       // The attempt has already counted as a failure.
-      await (late ? this.#reportLate(working, late) : working.catch(() => undefined));
+      await (late ? late(working) : working.catch(() => undefined));
     } catch (error) {
       const completed = isOmittedResultError(error);
       job.warn(`an abandoned handler finished, ${completed ? "with an invalid completion" : "and its effect may repeat"}`, { error });
     }
     job.loop.stats.abandoned--;
-  }
-
-  #reportLate<T>(working: Promise<T>, late: (working: Promise<T>) => Promise<void>): Promise<void> {
-    const isOldestHandler = this.asked && this.record === undefined;
-    // The `late` of the first released handler expects the result, and not its promise.
-    return isOldestHandler ? working.then((result) => late(result as Promise<T>), () => undefined) : late(working);
   }
 }

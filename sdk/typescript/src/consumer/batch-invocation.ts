@@ -13,7 +13,7 @@ import { delay, type Delays } from "./delivery/delays.js";
 import type { Attempt } from "./handler.js";
 import { eventOf, type Identified } from "./identity.js";
 import type { Settings } from "./options.js";
-import { HandlerTimeoutError, type Supervisor, supervisorKey, supervisorOf } from "./supervisor.js";
+import { HandlerTimeoutError, mixedVersionsError, type Supervisor, supervisorKey, supervisorOf } from "./supervisor.js";
 import { Semaphore } from "./wait.js";
 
 /** The last fifth of an invocation, at most `reserveMaxMs`, is reserved for sending completions. */
@@ -101,7 +101,13 @@ export class Invocation {
 
   #attempt(message: Message, event: WarifuEvent): Promise<Attempt> {
     const plain = { event, message, signal: this.#cancel.signal, granted: () => undefined };
-    const supervisor: Supervisor = { ...supervisorOf(plain), adapt: (client) => this.client.adapt(client) };
+    const supervisor: Supervisor = {
+      ...supervisorOf(plain),
+      adapt: (client) => this.client.adapt(client),
+      set record(_: unknown) {
+        throw mixedVersionsError();
+      },
+    };
     const call = { ...plain, [supervisorKey]: supervisor };
     return this.settings.around(message, () => this.settings.handler.handle(call));
   }

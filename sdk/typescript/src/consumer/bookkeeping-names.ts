@@ -20,7 +20,7 @@ export function markerId(eventId: string, replay: boolean): string {
  * against neither a duplicate, which has another root, nor the copy that this worker parks, which has a later attempt.
  */
 export function crashRecordId(eventId: string, record: CrashRecord, root: string | undefined, parkedAtAttempt: number): string {
-  const id = `${markerId(eventId, false)}/${record === "waiting" ? "held" : record}`; // released workers read these names
+  const id = `${markerId(eventId, false)}/${record === "waiting" ? "held" : record}`; // these names are a stored format
   return record === "tried" && root !== undefined ? `${id}${root}x${parkedAtAttempt}` : id;
 }
 
@@ -36,7 +36,7 @@ export function sharedCompletionId(eventId: string): string {
   return `${markerId(eventId, false)}/done`;
 }
 
-/** It has the form of a crash record, so that released servers exempt it from HOLD too. */
+/** It has the form of a crash record, so that the server exempts it from HOLD too. */
 export function activeLeaseId(source: string): string {
   return `${markerId(source, false)}/active`;
 }

@@ -78,12 +78,7 @@ export async function doBookkeeping(
     return completion;
   };
   try {
-    const [dated, first] = await tryEventTimes(event, (tried) => client.do(tried, complete, { signal }));
-    let result = first;
-    if (result.decision === "IN_DOUBT") {
-      // A worker died during a call to a server that applies HOLD to bookkeeping events.
-      result = await client.do(dated, complete, { signal, recovery: { delayMs: 0, lookup: () => ({ found: false }) } });
-    }
+    const [, result] = await tryEventTimes(event, (tried) => client.do(tried, complete, { signal }));
     if (result.decision === "DUPLICATE") return result.stored;
     if (result.decision === "IN_PROGRESS") throw new Error("another worker has claimed the bookkeeping event");
     if (result.decision !== "GRANTED") throw new RefusedError(`the bookkeeping event is ${result.decision}`);

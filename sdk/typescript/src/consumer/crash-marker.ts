@@ -6,9 +6,8 @@
 import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
 import type { Client } from "../client.js";
-import type { Claim, Grant, WarifuEvent } from "../api/event.js";
+import type { Grant, WarifuEvent } from "../api/event.js";
 import { bookkeepingTimeoutMs, tryEventTimes } from "./bookkeeping.js";
-import { markerId } from "./bookkeeping-names.js";
 import { resend } from "./resend.js";
 import { startHeartbeat } from "./wait.js";
 
@@ -47,33 +46,17 @@ export class MarkerHeldError extends Error {
  * Claims the marker for an isolated run. Returns undefined if no claim can succeed, and the run then goes ahead without a
  * marker. It rejects if the claim fails for a reason that can pass, such as a full store.
  */
-export async function claimMarker(
-  client: MarkerClient,
-  marker: WarifuEvent,
-  signal: AbortSignal,
-  eventLapsed = false,
-): Promise<Marker | undefined> {
+export async function claimMarker(client: MarkerClient, marker: WarifuEvent, signal: AbortSignal): Promise<Marker | undefined> {
   const claimEvent = client.claim?.bind(client);
   if (claimEvent === undefined || client.release === undefined) return undefined;
-  const limit = { timeoutMs: bookkeepingTimeoutMs };
-  const waiting = { ...limit, leaseMs, waitMs: 2 * leaseMs, signal };
+  const waiting = { timeoutMs: bookkeepingTimeoutMs, leaseMs, waitMs: 2 * leaseMs, signal };
   const tried = await tryEventTimes(marker, (dated) => claimEvent(dated, waiting)).catch(ignoreInvalid);
   if (tried === undefined) return undefined;
-  let claim: Claim | undefined = tried[1];
+  const [dated, claim] = tried;
   if (claim.decision === "IN_PROGRESS") throw new MarkerHeldError();
-  // Under HOLD, an earlier server leaves the marker in doubt. Its event can still be granted, by recovery or because its record
-  // predates that policy. If the event's own lease has not expired, an operator has dealt with that crash.
-  const inDoubt = claim.decision === "IN_DOUBT";
-  if (inDoubt) {
-    const recovery = { delayMs: 0, lookup: () => ({ found: false }) };
-    claim = await claimEvent(tried[0], { ...limit, leaseMs, recovery, signal }).catch(ignoreInvalid);
-  }
-  const grant = claim && "grant" in claim ? claim.grant : undefined;
-  if (grant === undefined) return inDoubt ? { crashed: eventLapsed, release: () => Promise.resolve() } : undefined;
-  return {
-    crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED" && (eventLapsed || !inDoubt),
-    release: holdMarker(client, tried[0], grant),
-  };
+  const grant = "grant" in claim ? claim.grant : undefined;
+  if (grant === undefined) return undefined;
+  return { crashed: !grant.unprotected && grant.takeover === "LEASE_LAPSED", release: holdMarker(client, dated, grant) };
 }
 
 /** Renews the marker until the returned function releases it. */
@@ -106,11 +89,6 @@ async function releaseMarker(client: MarkerClient, grant: Grant): Promise<void> 
   await send().catch(() => {
     if (!grant.unprotected) void resend(grant, send).catch(() => undefined);
   });
-}
-
-/** Returns the event that marks an isolated run. */
-export function markerOf(event: WarifuEvent, { role }: { readonly role?: string | undefined }): WarifuEvent {
-  return { ...event, id: markerId(event.id, role === "deadLetter") };
 }
 
 function ignoreInvalid(error: unknown): undefined {

@@ -13,13 +13,11 @@ import { completionFrom, findCause, isRetryable, RejectError, retryable, type Re
 import { isOmittedResultError } from "../transport/sanitize-completion.js";
 import type { Message } from "./broker.js";
 import { recordsOf } from "./bookkeeping.js";
-import { type Admission, claimMarker, type MarkerClient, MarkerHeldError, markerOf } from "./crash-marker.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { type Flags, serviceFlags } from "./flags.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
-import { admit } from "./released-consumer.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
@@ -144,11 +142,11 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.record = recordsOf(client, event);
+      supervisor.records = recordsOf(client, event);
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
-        const recovery = options.recovery && bindRecovery(client, call, options.recovery);
+        const recovery = options.recovery && bindRecovery(call, options.recovery);
         const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
         if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
@@ -205,13 +203,8 @@ async function runGranted(
   // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
   state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
   if (state.failed) throw new IdentityLostError();
-  const admission: Admission = { client, event, grant: offered, lease };
-  state.admission = admission;
-  const grant = await admit(supervisor, admission);
-  if (grant === undefined) {
-    await admission.marker?.release();
-    throw retryable(crashedMessage);
-  }
+  const grant = await supervisor.admitGrant(offered);
+  if (grant === undefined) throw retryable(crashedMessage);
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
@@ -226,20 +219,16 @@ async function runGranted(
     state.failed = true;
     if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;
     throw error;
-  } finally {
-    await admission.marker?.release();
   }
 }
 
 /** What happened inside one call of `client.do`. */
 interface RunState {
   failed?: boolean;
-  admission?: Admission;
   leaseLost?: WarifuError;
 }
 
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
-  if (state.admission?.postponed) return postponedAttempt(state.admission);
   // The event is completed. If the handler threw this error, it is about another event.
   if (state.failed !== true && isOmittedResultError(error)) return { outcome: error.applied ? "GRANTED" : "DUPLICATE", cause: error };
   // A lost lease means an outage, and is no failure of the message. HOLD_MAX and BLOCKED are no outage: a handler that
@@ -250,31 +239,21 @@ function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor):
   return { outcome: state.failed === true ? "FAILED" : "UNDECIDED", error };
 }
 
-export function postponedAttempt({ error }: Admission): Attempt {
-  return error === undefined || error instanceof MarkerHeldError ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error };
-}
-
 /** A `Recovery` whose lookup also gets the message. `handlerTimeoutMs` limits it, and a failure parks the message. */
 export interface MessageRecovery extends Pick<Recovery, "delayMs"> {
   /** The message comes last, so that a plain `Recovery` works here too. */
   readonly lookup: (doubt: Doubt, signal: AbortSignal, message: Message) => LookupResult | Promise<LookupResult>;
 }
 
-function bindRecovery(client: MarkerClient, call: HandlerCall, recovery: MessageRecovery): Recovery {
+function bindRecovery(call: HandlerCall, recovery: MessageRecovery): Recovery {
   return {
     delayMs: recovery.delayMs,
     lookup: async (doubt, signal) => {
       call.granted(); // the server has answered, so fetching can resume
-      const result = await supervisorOf(call).supervise(signal, async (active, started) => {
+      return supervisorOf(call).supervise(signal, async (active, started) => {
         started();
         return recovery.lookup(doubt, active, call.message);
       });
-      // The attempt may have been an isolated run. No further run would clear the marker that it left in doubt.
-      if (result.found && doubt.attempt > 2) {
-        const marker = markerOf(call.event, supervisorOf(call));
-        await claimMarker(client, marker, signal).then((held) => held?.release(), () => undefined);
-      }
-      return result;
     },
   };
 }

@@ -37,8 +37,8 @@ export interface Identified extends Identity {
 
 /**
  * A parked copy's identity header ends with this field, which repeats the copy's retry-time header. Matching times show
- * that the identity header was written when the copy was parked. The check is needed because older SDKs park a message
- * without replacing that header, so it may hold whatever the producer put there.
+ * that the identity header was written when the copy was parked. Otherwise the header of a stored copy may hold
+ * whatever the producer put there.
  */
 export const dueField = "&due=";
 export const digestsMax = 8;

@@ -73,7 +73,7 @@ export function withInbox<P extends ConnectionPool>(
 async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
   supervisor.rolledBack = true;
-  supervisor.record = markerRecorder(inbox, pool, call);
+  supervisor.records = markerRecorder(inbox, pool, call);
   const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
   if (diverted) return diverted;
   if (!supervisor.mayHaveCrashed()) return attempt(call);
@@ -130,7 +130,7 @@ async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, at
   const count = await add(1, call.signal);
   if (count === 0) return attempt(call);
   const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
-  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.suspicion === "crashedParked";
+  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.rejected;
   await add(finished ? -count : -1);
   return result;
 }

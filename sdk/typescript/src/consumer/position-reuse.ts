@@ -42,7 +42,7 @@ export function eventName({ id, content }: Identity): string {
 export async function withEntryDigest(job: Job, identity: Identified): Promise<Identified> {
   const [{ loop, message, from, delivery: { entry } }, { id, content }] = [job, identity];
   if (entry === undefined || content === undefined) return identity;
-  // Earlier releases dead-letter a message at a reused position.
+  // A stored dead letter may be at a reused position.
   const isReplay = from === "deadLetter" && job.header(copyHeaders.reason) === "MISMATCH";
   if (from !== "source" && !isReplay) return identity;
   if (content.digests.length > digestsMax || content.digests.some(isEntryDigest)) return identity;
@@ -71,7 +71,7 @@ export function eventsOf({ loop, identity, rechecked }: Job): { event: WarifuEve
 /**
  * Changes the job's event after a mismatch that a reused position can explain. Returns an outcome only if it could not.
  *
- * A message gets one qualified ID in the source and in a replay, where a dead letter of an earlier release has no stamp.
+ * A message gets one qualified ID in the source and in a replay, where a stored dead letter may have no stamp.
  * Whichever comes first records its digest in a bookkeeping event.
  */
 export async function requalify(job: Job, certain: boolean): Promise<Attempt | undefined> {

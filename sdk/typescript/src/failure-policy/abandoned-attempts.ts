@@ -6,16 +6,11 @@
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 import type { CallRunner } from "../retry/retry.js";
-import type { ClaimCalls } from "../retry/claim-calls.js";
-import type { LifecycleCalls } from "../retry/lifecycle-calls.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure } from "../transport/errors.js";
 import type { Attempt } from "../transport/request.js";
 import { type Abandoner, isTemporary } from "./abandoner.js";
 import { PendingCompletions } from "./pending-completions.js";
-
-/** The attempts that one claim tries to release on a server that cannot abandon them. */
-const fallbackAttemptsMax = 8;
 
 type Decide = (attempt: Attempt) => Promise<Try<Claim>>;
 type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefined>;
@@ -23,16 +18,12 @@ type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefi
 export class AbandonedAttempts {
   readonly #abandoner: Abandoner;
   readonly #runner: CallRunner;
-  readonly #claimCalls: ClaimCalls;
-  readonly #lifecycleCalls: LifecycleCalls;
   readonly #release: Release;
   readonly #releases: PendingCompletions;
 
-  constructor(runner: CallRunner, claimCalls: ClaimCalls, lifecycleCalls: LifecycleCalls, release: Release) {
-    this.#abandoner = claimCalls.abandoner;
+  constructor(runner: CallRunner, abandoner: Abandoner, release: Release) {
+    this.#abandoner = abandoner;
     this.#runner = runner;
-    this.#claimCalls = claimCalls;
-    this.#lifecycleCalls = lifecycleCalls;
     this.#release = release;
     this.#releases = new PendingCompletions(runner, release, true);
   }
@@ -67,40 +58,10 @@ export class AbandonedAttempts {
     if (!(inDoubt || claim.decision === "IN_PROGRESS") || !known()) return claim;
     let failure = unreleased && (await this.#release(scope, unreleased));
     if (!isTemporary(failure)) failure = await this.#abandoner.send(abandoned, scope.signal);
-    if (failure && isTemporary(failure)) {
+    if (inDoubt && failure && isTemporary(failure)) {
       // The doubt may be this client's own, so do not report it.
-      if (inDoubt) return Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
-    } else if (failure !== undefined) {
-      // The holder is probably the first attempt under HOLD, and the last under REGRANT.
-      const untried = abandoned.filter((entry) => entry.tried !== true);
-      for (const entry of untried.filter((_, i) => i < fallbackAttemptsMax - 1 || i === untried.length - 1)) {
-        failure = await this.#withdraw(scope, event, { ...attempt, attemptId: entry.attemptId }, claim);
-        if (failure !== undefined && failure.kind !== "STALE" && failure.kind !== "ATTEMPT_ENDED") {
-          this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: failure.error() });
-          break;
-        }
-        entry.tried = true; // it is still reported, because a newer server may answer later
-      }
+      return Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
     }
     return decide({ ...attempt, failClosed: true });
-  }
-
-  /**
-   * Releases the attempt's grant, if it has one, on a server that predates abandoning. That needs the fencing token.
-   * While the lease is live, repeating the claim returns the token. For an event in doubt the token comes from
-   * `lookup`, which needs an API key with the read scope.
-   */
-  async #withdraw(scope: Scope, event: WarifuEvent, attempt: Attempt, held: Claim): Promise<Failure | undefined> {
-    const resend: Attempt = { ...attempt, waitMs: undefined, failClosed: true };
-    const claim = held.decision === "IN_DOUBT" ? held : await this.#claimCalls.requestClaim(scope, event, resend, undefined);
-    if (claim instanceof Failure) return claim;
-    if (claim.decision !== "GRANTED" && claim.decision !== "IN_DOUBT") return undefined;
-    const holder = claim.decision === "GRANTED" ? claim.grant : await this.#lifecycleCalls.lookup(scope, event.consumer, event.id);
-    if (holder instanceof Failure) return holder;
-    // Never release another attempt's grant. Also keep a grant that took over an expired lease. If it were released,
-    // the next handler would see RELEASED instead of LEASE_LAPSED, and not learn that an earlier attempt may have run.
-    if (holder.attemptId !== attempt.attemptId || holder.takeover === "LEASE_LAPSED") return undefined;
-    const { consumer, id: eventId } = event;
-    return this.#release(scope, { ...holder, consumer, eventId, leaseUntilMs: 0, recorded: false, unprotected: false });
   }
 }

@@ -38,21 +38,14 @@ const notRecorded = "warifu: an abandoned attempt was not recorded; its event ma
 export interface Abandoned extends Readonly<ReconcileItem> {
   readonly key: string;
   readonly addedMs: number;
-  /** Tries to release the attempt on a server that cannot abandon it. It must not reject. */
-  readonly fallback: (() => Promise<unknown>) | undefined;
   /** When the server first answered, or 0. */
   answeredMs: number;
   dueMs: number;
   /** Until when `flush` resends it. */
   settleMs: number;
-  /** Whether a claim has tried to release it on an older server. */
-  tried?: boolean;
 }
 
-/**
- * Reports whether a failure says nothing about the server's ability to abandon attempts. An older server rejects the
- * item as invalid, or does not know the call.
- */
+/** Reports whether a failure will pass. Any other counts as an answer, so its attempt holds up no other. */
 export function isTemporary(failure: Failure | undefined): boolean {
   return failure?.indeterminate === true && failure.kind !== "REPLY";
 }
@@ -73,14 +66,14 @@ export class Abandoner {
   }
 
   /** Gives up an attempt. No handler may run under its ID afterwards. `inFlight` marks a failed long poll. */
-  abandon(event: WarifuEvent, attemptId: string, fallback?: Abandoned["fallback"], inFlight = false): void {
+  abandon(event: WarifuEvent, attemptId: string, inFlight = false): void {
     const { consumer, id: eventId } = event;
     const key = eventKey(consumer, eventId);
     if (key.length > keyLengthMax) return;
     const addedMs = leaseClock();
     const attempt: Abandoned = {
       consumer, eventId, attemptId, digests: [], evidence: Evidence.NOT_STARTED,
-      key, addedMs, fallback, answeredMs: 0, dueMs: 0, settleMs: inFlight ? addedMs + settleTimeMs : 0,
+      key, addedMs, answeredMs: 0, dueMs: 0, settleMs: inFlight ? addedMs + settleTimeMs : 0,
     };
     this.#events.set(key, [...this.find(event), attempt]);
     if (this.#all.add(attempt).size > attemptsMax) this.#drop(attempt);
@@ -146,8 +139,8 @@ export class Abandoner {
 
   /**
    * Sends attempts in batches, until one fails temporarily. Returns the last failure. With `probe`, the first batch is
-   * one attempt, which keeps the load low during an outage. It bypasses the circuit breaker, because an older server's
-   * rejection would look like a working store.
+   * one attempt, which keeps the load low during an outage. It bypasses the circuit breaker, because an answer to a
+   * report does not show that the store accepts writes.
    */
   async send(attempts: readonly Abandoned[], signal: AbortSignal | undefined, probe = false): Promise<Failure | undefined> {
     let failure: Failure | undefined;
@@ -165,7 +158,6 @@ export class Abandoner {
           // Move it to the back, so that the next probe tries another attempt.
           if (this.#all.delete(attempt)) this.#all.add(attempt);
           if (isTemporary(failure)) return;
-          if (attempt.answeredMs === 0 && attempt.fallback) this.#runner.background(attempt.fallback());
         }
         const now = leaseClock();
         attempt.answeredMs ||= now;

@@ -4,14 +4,12 @@ import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import { type TimedResponse, Batcher } from "../batch/batch.js";
 import { Abandoner } from "../failure-policy/abandoner.js";
 import type { ClaimResponse } from "../gen/warifu/v1/claim_wire.js";
-import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import type { Scope } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, itemsOf } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { doubts, readClaim } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
-
-export const releaseTimeoutMs = 5000;
 
 interface Item {
   readonly event: WarifuEvent;
@@ -39,10 +37,9 @@ export class ClaimCalls {
       },
       read,
       orphan: (item, result) => {
-        const grant = unusedGrant(read(item, result));
         // A caller that chose the attempt ID can still use the grant.
-        if (!grant || !item.attempt.generatedId) return;
-        this.abandoner.abandon(item.event, grant.attemptId, () => releaseUnused(grant, true));
+        const { generatedId, attemptId } = item.attempt;
+        if (generatedId && isUnusedGrant(read(item, result))) this.abandoner.abandon(item.event, attemptId);
       },
     });
   }
@@ -110,26 +107,7 @@ export class ClaimCalls {
       return;
     }
     // A batched claim's late response goes to the batcher's `orphan` instead.
-    const withdraw = unbatched && result instanceof Failure ? () => this.#withdraw(event, attempt, result) : undefined;
-    this.abandoner.abandon(event, attempt.attemptId, withdraw, withdraw !== undefined);
-  }
-
-  /**
-   * Withdraws a claim from a server that predates abandoning, if the retry budget allows: resends it, and releases the
-   * grant. A lookup would not do, because it could find nothing just before the delayed original request arrives and is
-   * granted. After a release, the server rejects that delayed request.
-   */
-  async #withdraw(event: WarifuEvent, attempt: Attempt, cause: Failure): Promise<void> {
-    if (!this.#runner.budget.spend(cause)) return;
-    const scope = scopeOf({ timeoutMs: releaseTimeoutMs });
-    // Set `failClosed`, or during a store outage the server could journal an unprotected run that will never happen.
-    const result = await this.requestClaim(scope, event, { ...attempt, waitMs: undefined, failClosed: true }, undefined);
-    scope.close();
-    const grant = unusedGrant(result);
-    if (grant) await this.releaseUnused(grant, true);
-    if (result instanceof Failure) {
-      this.#runner.config.logger.warn("warifu: cannot release a grant", { consumer: event.consumer, error: result.error() });
-    }
+    this.abandoner.abandon(event, attempt.attemptId, unbatched && result instanceof Failure);
   }
 }
 
@@ -141,8 +119,8 @@ function mayBeGranted(attempt: Attempt, result: Try<Claim>): boolean {
   return attempt.sends > 1 || decision === "UNPROTECTED" || (decision === "IN_DOUBT" && !doubts.has(result));
 }
 
-function unusedGrant(claim: Try<Claim>): ProtectedGrant | undefined {
-  return claim instanceof Failure || claim.decision !== "GRANTED" || claim.grant.recorded ? undefined : claim.grant;
+function isUnusedGrant(claim: Try<Claim>): boolean {
+  return !(claim instanceof Failure) && claim.decision === "GRANTED" && !claim.grant.recorded;
 }
 
 /** Reports whether a duplicate's body was omitted because the batch response was too large. */

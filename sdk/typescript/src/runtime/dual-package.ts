@@ -1,5 +1,5 @@
 /**
- * An application can load two copies of this package, such as the ES module and the CommonJS build. Handlers report
+ * An application can load both the ES module and the CommonJS build of one version of this package. Handlers report
  * outcomes with errors made by `reject()` or `retryable()`. A client must recognize these from either copy, or it would
  * treat them as unknown failures and could run a rejected event again.
  */
@@ -22,7 +22,7 @@ export function isDirectInstance(value: object, name: string): boolean {
   return Object.hasOwn(Object.getPrototypeOf(value) as object, Symbol.for(`warifu.${name}`));
 }
 
-/** Returns a map that all copies share. Change the name when the type of its values changes. */
+/** Returns a map that all copies share. */
 export function sharedMap<V>(name: string): WeakMap<object, V> {
   // Only this function writes these symbols, and each name has one value type.
   const maps = globalThis as unknown as Record<symbol, WeakMap<object, V> | undefined>;

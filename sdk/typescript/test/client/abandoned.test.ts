@@ -3,12 +3,10 @@
  * releases it in the background, with Reconcile.
  */
 
-import { Code } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { ClaimOptions } from "../../src/index.js";
 import { retryable } from "../../src/index.js";
-import { runTimersUntil, event, failTimes, grantOf, leaseMs, serverError, Harness, errorFrom, unavailable } from "./harness.js";
+import { runTimersUntil, event, failTimes, grantOf, leaseMs, Harness, errorFrom, unavailable } from "./harness.js";
 
 beforeEach(() => { vi.useFakeTimers(); });
 afterEach(() => { vi.useRealTimers(); });
@@ -37,8 +35,6 @@ async function failRelease(harness: Harness, options?: ClaimOptions, times = 1):
 function failReconcile(harness: Harness, error: () => Error): void {
   harness.beforeReconcile = failTimes(Infinity, error);
 }
-
-const olderServerError = (): Error => serverError(Reason.INVALID_FIELD, { notApplied: true }, Code.InvalidArgument);
 
 test("events whose grants were lost are released together once the server is back", async () => {
   const harness = setupHold();
@@ -195,10 +191,8 @@ test("abandoned attempts do not count toward the attempt cap, or hide an expired
   await runTimersUntil(harness.client.close());
 });
 
-// An older server rejects the Reconcile request that abandons an attempt.
-test.each([[1000, 0], [1000, 1000], [2 * leaseMs, 0]])("on an older server, a lost claim does not block redeliveries after %i ms that wait %i ms", async (ms, waitMs) => {
+test.each([[1000, 0], [1000, 1000], [2 * leaseMs, 0]])("a lost claim does not block redeliveries after %i ms that wait %i ms", async (ms, waitMs) => {
   const harness = setupHold();
-  failReconcile(harness, olderServerError);
   await loseClaimResponse(harness);
   await vi.advanceTimersByTimeAsync(ms);
   const claims = await runTimersUntil(Promise.all([1, 2, 3].map(() => harness.client.claim(event("e"), { waitMs }))));
@@ -217,16 +211,6 @@ test.each([[5000, "IN_PROGRESS"], [2 * leaseMs, "IN_DOUBT"]])("an attempt with t
     expect(await runTimersUntil(harness.client.claim(event("e")))).toMatchObject({ decision });
     await runTimersUntil(harness.client.close());
   }
-});
-
-test("on an older server, a lost takeover is not released, so the next handler learns of the expired lease", async () => {
-  const harness = new Harness({ retry: { tries: 1 } });
-  failReconcile(harness, olderServerError);
-  await runTimersUntil(harness.claimGrant("e"));
-  await vi.advanceTimersByTimeAsync(2 * leaseMs);
-  await loseClaimResponse(harness);
-  expect(await runTimersUntil(harness.client.claim(event("e")))).toMatchObject({ decision: "IN_PROGRESS" });
-  await runTimersUntil(harness.client.close());
 });
 
 // In the background case, the release fails 70 times, so it succeeds only after many resends.

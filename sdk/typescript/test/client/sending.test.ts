@@ -425,14 +425,12 @@ describe("unbatched claims", () => {
   });
 
   test.each([
-    { name: "lost", own: false, older: false, state: "RELEASED" },
-    { name: "lost by an older server", own: false, older: true, state: "RELEASED" },
-    { name: "lost, with the caller's attempt ID", own: true, older: false, state: "IN_PROGRESS" },
+    { name: "lost", own: false, state: "RELEASED" },
+    { name: "lost, with the caller's attempt ID", own: true, state: "IN_PROGRESS" },
   ])(
     "a grant whose response is lost is released, unless the caller chose the attempt ID: $name",
-    async ({ own: mine, older, state }) => {
+    async ({ own: mine, state }) => {
       const harness = new Harness({ retry: { tries: 1 } });
-      if (older) harness.beforeReconcile = () => { throw serverError(Reason.INVALID_FIELD); };
       harness.afterRequest = (r) => { if (r.name === "Claim") throw unavailable(false); };
       const error = await errorFrom(
         harness.client.claim(event("e"), { waitMs: 1000, ...(mine && { attemptId: callerAttemptId }) }),
@@ -440,12 +438,7 @@ describe("unbatched claims", () => {
       expect(error).toMatchObject({ kind: "UNAVAILABLE", outcomeUnknown: true });
       await runTimersUntil(harness.client.close());
       expect(harness.state("e")).toBe(state);
-      // An older server rejects Reconcile, so the client finds its grant with a second claim, and then releases it.
-      expect(harness.claims).toHaveLength(older ? 2 : 1);
-      if (!older) return;
-      // The claim that finds the grant runs no handler.
-      expect(harness.claims.at(-1)?.onUnavailable).toBe(pb.OnUnavailable.FAIL_CLOSED);
-      expect(harness.claims.at(-1)?.wait).toBeUndefined();
+      expect(harness.claims).toHaveLength(1);
     },
   );
 

@@ -1,6 +1,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
-import { ConfigError, HandlerTimeoutError, withInbox } from "../../src/consumer.js";
+import { ConfigError, HandlerTimeoutError, withInbox, withService } from "../../src/consumer.js";
+import { supervisorOf } from "../../src/consumer/supervisor.js";
 import { reject, retryable } from "../../src/index.js";
 import { createInbox } from "../../src/pg.js";
 import { advanceSeconds, failingHandler, hang, numberedIds, handlerFailedReasons, setupConsumer } from "./setup.js";
@@ -89,6 +90,24 @@ test("a wrapped handler from another copy of the package times out and reports o
   env.start({ handler: { ...inner, handle: (call) => inner.handle({ ...call }) }, handlerTimeoutMs: 1000, maxAttempts: 1 });
   await advanceSeconds(60);
   expect(env.broker.queues.deadLetter.map(({ id }) => id)).toEqual(["hung"]);
+});
+
+test.each(["loop", "handler"])("a %s of another version stops the consumer, and loses no message", async (side) => {
+  const env = setupConsumer();
+  const handler = vi.fn();
+  const inner = withService(env.client, handler);
+  const handle: typeof inner.handle = async (call) => {
+    const supervisor = supervisorOf(call);
+    if (side === "handler") Object.assign(supervisor, { record: () => undefined }); // as those of 0.2.0 do
+    else Object.assign(supervisor, { version: undefined });
+    return inner.handle(call);
+  };
+  env.broker.send(["a"]);
+  const { stop } = env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(60);
+  expect(await stop()).toBeInstanceOf(ConfigError);
+  expect(handler).not.toHaveBeenCalled();
+  env.expectDeliveredAckedReleased(1, 0, 1);
 });
 
 test("a timeout in an inbox's wait for a connection pauses the loop, and counts no failure", async () => {

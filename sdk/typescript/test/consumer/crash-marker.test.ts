@@ -1,39 +1,32 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { claimMarker } from "../../src/consumer/crash-marker.js";
-import { doBookkeeping } from "../../src/consumer/bookkeeping.js";
+import { exchange, recordsOf, recordTime } from "../../src/consumer/bookkeeping.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
 
 // The loop detects crash loops with bookkeeping records: a crash marker that is held during a run, and crash records.
 beforeEach(() => void vi.useFakeTimers());
 
-// An older server applies the HOLD policy to these records, so an expired lease leaves them in doubt, which blocks new claims.
+// The store may hold one that was written under HOLD and is in doubt. It must not hold up its message.
 // An ordinary event ID simulates that.
 async function setupInDoubt() {
   const env = setupConsumer();
   env.server.consumer("orders", { hold: true });
   await env.claimElsewhere("dummy");
   await advanceSeconds(31);
-  const state = () => env.server.lookup("orders", "dummy").state;
-  expect(state()).toBe("IN_DOUBT");
+  expect(env.server.lookup("orders", "dummy").state).toBe("IN_DOUBT");
   const event = { consumer: "orders", id: "dummy", digests: [{ scheme: "length", value: Uint8Array.of(0) }] };
-  return { client: env.client, event, signal: new AbortController().signal, state };
+  return { client: env.client, event, signal: new AbortController().signal };
 }
 
-test.each([true, false])(
-  "a marker in doubt shows a crash only if its event's lease has expired too: %s",
-  async (eventLeaseExpired) => {
-    const { client, event, signal, state } = await setupInDoubt();
-    const claiming = claimMarker(client, event, signal, eventLeaseExpired).then(async (marker) => {
-      await marker?.release();
-      return marker?.crashed;
-    });
-    const [crashed] = await Promise.all([claiming, advanceSeconds(1)]);
-    expect([crashed, state()]).toEqual([eventLeaseExpired, "RELEASED"]);
-  },
-);
+test("a marker in doubt is skipped", async () => {
+  const { client, event, signal } = await setupInDoubt();
+  const [marker] = await Promise.all([claimMarker(client, event, signal), advanceSeconds(1)]);
+  expect(marker).toBeUndefined();
+});
 
-test("a crash record in doubt is still completed", async () => {
-  const { client, event, signal, state } = await setupInDoubt();
-  await Promise.all([doBookkeeping(client, event, { body: "1" }, signal), advanceSeconds(1)]);
-  expect(state()).toBe("COMPLETED");
+test("a crash record in doubt is refused", async () => {
+  const { client, event } = await setupInDoubt();
+  const target = { store: recordsOf(client, event), id: event.id };
+  const [{ kind }] = await Promise.all([exchange(target, recordTime()), advanceSeconds(1)]);
+  expect(kind).toBe("refused");
 });

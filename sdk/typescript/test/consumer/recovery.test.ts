@@ -40,7 +40,7 @@ test("lookups resolve in-doubt events, and only those whose lookup fails are par
 
 // The event has crashed three workers. The last one held the crash marker, a record whose expired lease shows a crash.
 test.each([["charged", 0], ["kills", 1]])(
-  "recovering %s releases its crash marker, and parks the event only if it must run again",
+  "recovering %s parks the event only if it must run again",
   async (id, parked) => {
     const { env, start } = setupRecovery();
     for (let n = 0; n < 2; n++) {
@@ -54,7 +54,8 @@ test.each([["charged", 0], ["kills", 1]])(
     const consumer = start();
     await advanceSeconds(60);
     expect(consumer.stats().parked).toBe(parked);
-    expect(env.server.lookup("orders", marker).state).toBe("RELEASED");
+    // Only a run reads the marker.
+    expect(env.server.lookup("orders", marker).state).toBe(parked ? "RELEASED" : "IN_PROGRESS");
   },
 );
 

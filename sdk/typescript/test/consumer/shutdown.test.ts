@@ -31,7 +31,6 @@ test.each([2, 27])(
 );
 
 // A worker that stops during an outage parks a copy whose header carries the unrecorded completion ("done=").
-// A released version of the consumer runs this test too. It ignores the completion, and must still handle the copy.
 test("a parked copy with a completion is acknowledged once its event is complete", async () => {
   const env = setupConsumer();
   const identity = "id=a&digest=00.length&time=&copy=1f.1&done=0b9f1d52-7c3e-4a41-9d0e-5f6a7b8c9d0e.7.SUCCEEDED&of=orders+a&result=&due=1";

@@ -11,7 +11,7 @@ import { connectCaller } from "../../src/transport/connect.js";
 import type { Digest, WarifuEvent } from "../../src/api/event.js";
 import * as pb from "../../src/gen/warifu/v1/claim_pb.js";
 import type { ItemError } from "../../src/gen/warifu/v1/error_pb.js";
-import { ErrorInfoSchema, ItemErrorSchema, Reason } from "../../src/gen/warifu/v1/error_pb.js";
+import { ErrorInfoSchema, ItemErrorSchema, type Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import type { ClientOptions } from "../../src/api/options.js";
 import { useConnect } from "../../src/transport/rpc.js";
 
@@ -29,9 +29,6 @@ interface FakeRecord {
 }
 
 type Fault = (rpc: string, signal: AbortSignal) => void | Promise<void>;
-
-/** The error of an older server, which does not support releasing a claim through Reconcile. */
-const predatesAbandoning = create(ItemErrorSchema, { code: "invalid_argument", info: { reason: Reason.INVALID_FIELD, field: "ran_at" } });
 
 export class FakeServer {
   /** Runs before an RPC. If it throws, nothing is applied. */
@@ -235,12 +232,22 @@ export class FakeServer {
     const out = create(pb.ReconcileResponseSchema, {
       protocolVersion: 1,
       results: items.map((item) => {
-        const value = item.evidence === pb.Evidence.NOT_STARTED ? predatesAbandoning : this.reconcileItemError(item);
+        if (item.evidence === pb.Evidence.NOT_STARTED) return { result: { case: "reconcile" as const, value: this.abandon(item) } };
+        const value = this.reconcileItemError(item);
         return { result: value === undefined ? { case: "reconcile" as const, value: this.settle(item) } : { case: "error" as const, value } };
       }),
     });
     this.editReconcile(out);
     return out;
+  }
+
+  /** Releases the event if the attempt holds it. */
+  private abandon({ consumer, eventId, attemptId }: pb.ReconcileItem): pb.ReconcileAnswer {
+    const record = this.records.get(eventId);
+    const holds = record?.attemptId === attemptId && record.state === pb.State.IN_PROGRESS;
+    if (holds) Object.assign(record, { state: pb.State.RELEASED, attemptId: "" });
+    const settlement = holds ? pb.Settlement.RELEASED : pb.Settlement.UNCHANGED;
+    return create(pb.ReconcileAnswerSchema, { consumer, eventId, attemptId, settlement, state: this.stateOf(eventId) });
   }
 
   /** Decides how a run that happened without a grant relates to the stored record, and records it if there is no conflict. */

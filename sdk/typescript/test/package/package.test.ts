@@ -98,6 +98,19 @@ describe("the package", () => {
     // No subpath has an empty list of exports.
     expect(modules!.split("\n").filter((line) => line.endsWith("[]"))).toEqual([]);
   });
+
+  test("one program can load both builds, and each recognizes the other's errors", async () => {
+    await project.write("both.mjs", `
+      import { createRequire } from "node:module";
+      import * as imported from "@warifu/client";
+      const required = createRequire(import.meta.url)("@warifu/client");
+      console.log(
+        imported.RejectError !== required.RejectError,
+        required.reject() instanceof imported.RejectError,
+        imported.retryable("busy") instanceof required.RetryableError,
+      );`);
+    expect((await project.run(process.execPath, ["both.mjs"])).trim()).toBe("true true true");
+  });
 });
 
 function listExportsScript(load: string): string {

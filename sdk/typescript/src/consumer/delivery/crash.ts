@@ -84,7 +84,7 @@ function decline(m: Machine, kind: EffectKind, next: NonNullable<Evidence["next"
 
 function gather(m: Machine, kind: EffectKind, record?: CrashRecord): Effect {
   m.state.evidence = { ...m.state.evidence, call: kind, record };
-  return m.await("admitting", { kind, record, lapsed: kind === "claim-marker" && m.state.crashes.lapsed === true });
+  return m.await("admitting", { kind, record });
 }
 
 /** See saved-schedule.ts. */
