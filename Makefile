@@ -318,7 +318,7 @@ ts-release: ts-build $(TS_READY) test-binary ## check that the TypeScript SDK in
 .PHONY: ts-release-subset
 ts-release-subset: ts-build $(TS_READY) test-binary
 	@.ci/install git
-	@$(TS_TEST) test:release -- test/package/compatibility.test.ts test/consumer
+	@$(TS_TEST) test:release -- test/package/compatibility.test.ts
 
 .PHONY: ts-lint
 ts-lint: ts-build $(TS_READY)

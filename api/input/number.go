@@ -123,15 +123,3 @@ func Size(text string) (int64, error) {
 	}
 	return int64(n), nil
 }
-
-// FormatSize formats a number of bytes in powers of 1024, rounded to three digits.
-func FormatSize(bytes float64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	for ; math.Round(bytes) >= 1024 && len(units) > 1; units = units[1:] {
-		bytes /= 1024
-	}
-	if bytes >= 100 {
-		return strconv.FormatFloat(bytes, 'f', 0, 64) + " " + units[0]
-	}
-	return strconv.FormatFloat(bytes, 'g', 3, 64) + " " + units[0]
-}

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
 )
@@ -150,9 +152,5 @@ func spreadCell(s ratio.Spread) string {
 // rounded formats a whole number with at most three significant digits, such as 32,900.
 func rounded(v float64) string {
 	unit := math.Pow10(max(0, len(strconv.Itoa(int(v)))-3))
-	digits := strconv.Itoa(int(math.Round(v/unit) * unit))
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
+	return humanize.Commaf(math.Round(v/unit) * unit)
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/server/internal/joblist"
-	"github.com/warifu/warifu/server/internal/plural"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -209,7 +209,7 @@ func (c *Census) load(ctx context.Context) error {
 
 // remove deletes usage rows, which the registry allows only with an audit log entry.
 func (c *Census) remove(ctx context.Context, reason string, rows ...registry.Write[registry.Job]) {
-	entry := registry.AuditEntry{Actor: "warifu", Action: "usage.delete", Target: plural.Count(len(rows), "usage row", "usage rows"), Reason: reason}
+	entry := registry.AuditEntry{Actor: "warifu", Action: "usage.delete", Target: format.Plural(len(rows), "usage row", "usage rows"), Reason: reason}
 	_, err := callWithTimeout(ctx, c.cfg.Registry.Apply, registry.Change{ID: registry.NewID(), Jobs: rows, Audit: []registry.AuditEntry{entry}})
 	if !errors.Is(err, registry.ErrConflict) { // a conflict means that another server got there first
 		c.failed(ctx, "delete usage rows", err)

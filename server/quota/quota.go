@@ -48,7 +48,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/server/internal/plural"
+	"github.com/warifu/warifu/internal/format"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )
@@ -126,16 +126,16 @@ func (e Exceeded) Error() string {
 		return fmt.Sprintf("rate limit of %d %s per second exceeded; nothing was applied; retry after retry_after", e.Limit, e.What)
 	case LiveLeases:
 		return fmt.Sprintf("quota exceeded: %d of %s; nothing was applied; complete or release some claims",
-			e.Used, plural.Count(e.Limit, "live lease", "live leases"))
+			e.Used, format.Plural(e.Limit, "live lease", "live leases"))
 	case Keys:
 		return fmt.Sprintf("quota exceeded: %d of %s; nothing was applied; raise the quota or shorten retention",
-			e.Used, plural.Count(e.Limit, "retained key", "retained keys"))
+			e.Used, format.Plural(e.Limit, "retained key", "retained keys"))
 	case Bytes:
 		return fmt.Sprintf("quota exceeded: %d of %s; nothing was applied; raise the quota or store smaller results",
-			e.Used, plural.Count(e.Limit, "stored byte", "stored bytes"))
+			e.Used, format.Plural(e.Limit, "stored byte", "stored bytes"))
 	case InDoubt:
 		return fmt.Sprintf("quota exceeded: %d of %s; nothing was applied; resolve some of them",
-			e.Used, plural.Count(e.Limit, "event in doubt", "events in doubt"))
+			e.Used, format.Plural(e.Limit, "event in doubt", "events in doubt"))
 	case Share:
 		return "the tenant has reached its limit of concurrent calls; nothing was applied; retry after retry_after"
 	default:

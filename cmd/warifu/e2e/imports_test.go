@@ -50,21 +50,21 @@ var importRules = []importRule{
 	},
 	{packages: []string{"retention/leasejob"}, allowed: []string{"storage", "storage/claim", "storage/registry"}, stdlibOnly: true},
 	// The capacity model is pure arithmetic.
-	{packages: []string{"retention/capacity", "retention/capacity/model"}, allowed: []string{"retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, stdlibOnly: true},
+	{packages: []string{"retention/capacity", "retention/capacity/model"}, allowed: []string{"internal/format", "retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, stdlibOnly: true},
 	{
 		packages:   []string{"retention/*", "retention/*/*"},
-		allowed:    []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff"},
+		allowed:    []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff", "internal/format"},
 		stdlibOnly: true,
 	},
 	{packages: []string{"server/arbiter"}, allowed: []string{"storage", "storage/claim", "internal/lockwait", "internal/txgroup"}, stdlibOnly: true},
 	{packages: []string{"internal/lockwait", "internal/restoremark"}, allowed: []string{"storage", "storage/claim"}, stdlibOnly: true},
 	{
 		packages:  []string{"server", "server/*", "server/internal/*"},
-		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/settingrisk", "internal/streamsocket", "internal/txgroup"},
+		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/format", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/settingrisk", "internal/streamsocket", "internal/txgroup"},
 		forbidden: []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
-	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
+	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/format", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
 	{packages: []string{"internal/poll", "internal/subprocess"}, allowed: []string{"internal/backoff", "internal/poll"}, stdlibOnly: true, forbidden: []string{"testing"}},
 	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"internal/filelog", "internal/filelog/*"}, stdlibOnly: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, allowed: []string{"sdk/go/internal/eventcache"}, stdlibOnly: true},

@@ -13,6 +13,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 )
 
 const applyHelp = `Compares a YAML file with the server, prints the differences and applies them. A
@@ -229,7 +230,7 @@ func (a *applier) run(ctx context.Context, steps []*step) error {
 	for n, s := range steps {
 		if err := a.applyStep(ctx, s); err != nil {
 			return exit.With(exit.CodeOf(err), fmt.Errorf("%s: %w\napplied %d of %s; run the command again to apply the rest",
-				s.name(), err, n, formatChangeCount(len(steps))))
+				s.name(), err, n, format.Plural(len(steps), "change", "changes")))
 		}
 		s.Done = true
 		if s.File != "" {
@@ -254,16 +255,9 @@ func (a *applier) print(steps []*step) error {
 		case len(steps) == 0:
 			output.Row(w, "no change")
 		case a.change.DryRun:
-			output.Row(w, "would apply "+formatChangeCount(len(steps)))
+			output.Row(w, "would apply "+format.Plural(len(steps), "change", "changes"))
 		default:
-			output.Row(w, "applied "+formatChangeCount(len(steps)))
+			output.Row(w, "applied "+format.Plural(len(steps), "change", "changes"))
 		}
 	})
-}
-
-func formatChangeCount(n int) string {
-	if n == 1 {
-		return "1 change"
-	}
-	return fmt.Sprintf("%d changes", n)
 }

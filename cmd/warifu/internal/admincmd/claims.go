@@ -17,6 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/format"
 )
 
 // ClaimsCommand returns `warifu claims`.
@@ -131,7 +132,7 @@ func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 		output.Row(w, "result", "not shown")
 		return
 	}
-	output.Row(w, "result", input.FormatSize(float64(len(stored.GetResult())))+": "+preview(stored.GetResult()))
+	output.Row(w, "result", format.Size(float64(len(stored.GetResult())))+": "+preview(stored.GetResult()))
 }
 
 func printDescription(w io.Writer, indent string, r *warifuv1.ClaimRecord) {
