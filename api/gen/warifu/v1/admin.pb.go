@@ -366,8 +366,7 @@ type ListClaimsRequest struct {
 	// Includes only claims with at least this many attempts.
 	AttemptsMin uint32 `protobuf:"varint,9,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
 	// Includes only claims with this reference, such as an idempotency key. Only the states
-	// IN_PROGRESS, RELEASED and IN_DOUBT can be searched, and states defaults to them. An older
-	// server ignores this filter and returns claims without a reference, so check the results.
+	// IN_PROGRESS, RELEASED and IN_DOUBT can be searched, and states defaults to them.
 	Reference     string `protobuf:"bytes,10,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -480,7 +479,7 @@ type ListClaimsResponse struct {
 	Claims []*ClaimRecord `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// About how many records this call examined, for showing progress. Older servers send 0.
+	// About how many records this call examined, for showing progress.
 	Scanned       uint32 `protobuf:"varint,3,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3301,8 +3300,7 @@ type ListAuditResponse struct {
 	// without being the last one.
 	Entries       []*AuditEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	NextPageToken string        `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// How many entries this call examined. An older server sends 0 and ignores action and actor,
-	// so filter its entries yourself. Both kinds of server accept each other's page tokens.
+	// How many entries this call examined.
 	Scanned       uint32 `protobuf:"varint,3,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

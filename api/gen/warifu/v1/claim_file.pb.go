@@ -316,10 +316,9 @@ type ResolveClaimFileRequest struct {
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Checks the rows and changes nothing.
 	DryRun bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// The file's encoding, such as "shift_jis" or "windows-1251". Without it, a file that is neither
-	// UTF-8 nor UTF-16 gets an invalid row that names the line. A byte order mark takes precedence.
-	// Send the same value with each part. The call fails while a server of an earlier release is
-	// running, because that server would ignore the field.
+	// The file's encoding, such as "shift_jis" or "utf-16le". Without it, a file that is neither UTF-8
+	// nor UTF-16 with a byte order mark gets an invalid row that names the line. A byte order mark
+	// takes precedence. Send the same value with each part.
 	Encoding      string `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -419,8 +418,7 @@ type ResolveClaimFileResponse struct {
 	Consumed uint32 `protobuf:"varint,2,opt,name=consumed,proto3" json:"consumed,omitempty"`
 	// Empty at the end of the file.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// The encoding in which the file was read. Empty from a server of an earlier release, which
-	// takes text that is not UTF-8 for Windows-1252.
+	// The encoding in which the file was read.
 	Encoding      string `protobuf:"bytes,4,opt,name=encoding,proto3" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

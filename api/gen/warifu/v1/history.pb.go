@@ -159,7 +159,7 @@ type ExplainEventRequest struct {
 	// The next_page_token of the previous response.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Searches every tenant. It requires a platform admin key that also has the admin:platform scope,
-	// and tenant and consumer must be empty. An older server rejects such a call for its empty tenant.
+	// and tenant and consumer must be empty.
 	AllTenants    bool `protobuf:"varint,5,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -787,8 +787,7 @@ type InstalledServer struct {
 	P99Seconds      float64 `protobuf:"fixed64,9,opt,name=p99_seconds,json=p99Seconds,proto3" json:"p99_seconds,omitempty"`
 	// True for the server that handled this request.
 	Answers bool `protobuf:"varint,10,opt,name=answers,proto3" json:"answers,omitempty"`
-	// True if the server has no journal, and so cannot fail open. Earlier releases do not
-	// report this.
+	// True if the server has no journal, and so cannot fail open.
 	JournalMissing bool `protobuf:"varint,11,opt,name=journal_missing,json=journalMissing,proto3" json:"journal_missing,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -1777,7 +1777,6 @@ type AcceptRestoreRequest struct {
 	// later than this after the mark are granted. Defaults to each consumer's skew allowance.
 	Skew *durationpb.Duration `protobuf:"bytes,2,opt,name=skew,proto3" json:"skew,omitempty"`
 	// Set this instead of `change` to withdraw the mark. The mark that it replaced applies again.
-	// A server that predates this field rejects the request, because `change` is missing.
 	Withdraw      *Change `protobuf:"bytes,3,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -53,7 +53,7 @@ var (
 // AliasServiceClient is a client for the warifu.v1.AliasService service.
 type AliasServiceClient interface {
 	// AddAlias adds a name to a consumer, and declares the consumer if necessary. Call it before
-	// any worker uses the name. It fails while a server of an earlier release is running.
+	// any worker uses the name. It fails while a 0.2.0 server is running.
 	// Scope: admin:tenant.
 	AddAlias(context.Context, *v1.AddAliasRequest) (*v1.AddAliasResponse, error)
 	// RemoveAlias ends an alias. Claims under that name get UNKNOWN_CONSUMER until it is added again
@@ -70,7 +70,7 @@ func NewAliasServiceClient(client *connect.Client) AliasServiceClient {
 // AliasServiceHandler is an implementation of the warifu.v1.AliasService service.
 type AliasServiceHandler interface {
 	// AddAlias adds a name to a consumer, and declares the consumer if necessary. Call it before
-	// any worker uses the name. It fails while a server of an earlier release is running.
+	// any worker uses the name. It fails while a 0.2.0 server is running.
 	// Scope: admin:tenant.
 	AddAlias(context.Context, *v1.AddAliasRequest) (*v1.AddAliasResponse, error)
 	// RemoveAlias ends an alias. Claims under that name get UNKNOWN_CONSUMER until it is added again

@@ -74,7 +74,7 @@ type WebhookServiceClient interface {
 	// GetWebhook returns the webhook and the state of its deliveries. Scope: admin:tenant.
 	GetWebhook(context.Context, *v1.GetWebhookRequest) (*v1.GetWebhookResponse, error)
 	// PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
-	// nothing. It fails while a server of a release without tenant webhooks is running.
+	// nothing.
 	// Scope: admin:tenant.
 	PutWebhook(context.Context, *v1.PutWebhookRequest) (*v1.PutWebhookResponse, error)
 	// DeleteWebhook deletes the webhook and its secrets. Scope: admin:tenant.
@@ -95,7 +95,7 @@ type WebhookServiceHandler interface {
 	// GetWebhook returns the webhook and the state of its deliveries. Scope: admin:tenant.
 	GetWebhook(context.Context, *v1.GetWebhookRequest) (*v1.GetWebhookResponse, error)
 	// PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
-	// nothing. It fails while a server of a release without tenant webhooks is running.
+	// nothing.
 	// Scope: admin:tenant.
 	PutWebhook(context.Context, *v1.PutWebhookRequest) (*v1.PutWebhookResponse, error)
 	// DeleteWebhook deletes the webhook and its secrets. Scope: admin:tenant.

@@ -185,8 +185,7 @@ export type ListClaimsRequest = Message<"warifu.v1.ListClaimsRequest"> & {
 
   /**
    * Includes only claims with this reference, such as an idempotency key. Only the states
-   * IN_PROGRESS, RELEASED and IN_DOUBT can be searched, and states defaults to them. An older
-   * server ignores this filter and returns claims without a reference, so check the results.
+   * IN_PROGRESS, RELEASED and IN_DOUBT can be searched, and states defaults to them.
    *
    * @generated from field: string reference = 10;
    */
@@ -220,7 +219,7 @@ export type ListClaimsResponse = Message<"warifu.v1.ListClaimsResponse"> & {
   nextPageToken: string;
 
   /**
-   * About how many records this call examined, for showing progress. Older servers send 0.
+   * About how many records this call examined, for showing progress.
    *
    * @generated from field: uint32 scanned = 3;
    */
@@ -1698,8 +1697,7 @@ export type ListAuditResponse = Message<"warifu.v1.ListAuditResponse"> & {
   nextPageToken: string;
 
   /**
-   * How many entries this call examined. An older server sends 0 and ignores action and actor,
-   * so filter its entries yourself. Both kinds of server accept each other's page tokens.
+   * How many entries this call examined.
    *
    * @generated from field: uint32 scanned = 3;
    */

@@ -136,7 +136,7 @@ export const RemoveAliasResponseSchema: GenMessage<RemoveAliasResponse> = /*@__P
 export const AliasService: GenService<{
   /**
    * AddAlias adds a name to a consumer, and declares the consumer if necessary. Call it before
-   * any worker uses the name. It fails while a server of an earlier release is running.
+   * any worker uses the name. It fails while a 0.2.0 server is running.
    * Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.AliasService.AddAlias

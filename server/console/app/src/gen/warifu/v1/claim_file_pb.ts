@@ -152,10 +152,9 @@ export type ResolveClaimFileRequest = Message<"warifu.v1.ResolveClaimFileRequest
   dryRun: boolean;
 
   /**
-   * The file's encoding, such as "shift_jis" or "windows-1251". Without it, a file that is neither
-   * UTF-8 nor UTF-16 gets an invalid row that names the line. A byte order mark takes precedence.
-   * Send the same value with each part. The call fails while a server of an earlier release is
-   * running, because that server would ignore the field.
+   * The file's encoding, such as "shift_jis" or "utf-16le". Without it, a file that is neither UTF-8
+   * nor UTF-16 with a byte order mark gets an invalid row that names the line. A byte order mark
+   * takes precedence. Send the same value with each part.
    *
    * @generated from field: string encoding = 8;
    */
@@ -195,8 +194,7 @@ export type ResolveClaimFileResponse = Message<"warifu.v1.ResolveClaimFileRespon
   nextPageToken: string;
 
   /**
-   * The encoding in which the file was read. Empty from a server of an earlier release, which
-   * takes text that is not UTF-8 for Windows-1252.
+   * The encoding in which the file was read.
    *
    * @generated from field: string encoding = 4;
    */

@@ -52,7 +52,7 @@ export type ExplainEventRequest = Message<"warifu.v1.ExplainEventRequest"> & {
 
   /**
    * Searches every tenant. It requires a platform admin key that also has the admin:platform scope,
-   * and tenant and consumer must be empty. An older server rejects such a call for its empty tenant.
+   * and tenant and consumer must be empty.
    *
    * @generated from field: bool all_tenants = 5;
    */

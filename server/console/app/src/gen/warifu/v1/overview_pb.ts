@@ -492,8 +492,7 @@ export type InstalledServer = Message<"warifu.v1.InstalledServer"> & {
   answers: boolean;
 
   /**
-   * True if the server has no journal, and so cannot fail open. Earlier releases do not
-   * report this.
+   * True if the server has no journal, and so cannot fail open.
    *
    * @generated from field: bool journal_missing = 11;
    */

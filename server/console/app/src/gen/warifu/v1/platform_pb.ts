@@ -762,7 +762,6 @@ export type AcceptRestoreRequest = Message<"warifu.v1.AcceptRestoreRequest"> & {
 
   /**
    * Set this instead of `change` to withdraw the mark. The mark that it replaced applies again.
-   * A server that predates this field rejects the request, because `change` is missing.
    *
    * @generated from field: warifu.v1.Change withdraw = 3;
    */

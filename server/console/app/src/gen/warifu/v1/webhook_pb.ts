@@ -354,7 +354,7 @@ export const WebhookService: GenService<{
   },
   /**
    * PutWebhook creates or updates the webhook. It also resumes paused deliveries, even if it changes
-   * nothing. It fails while a server of a release without tenant webhooks is running.
+   * nothing.
    * Scope: admin:tenant.
    *
    * @generated from rpc warifu.v1.WebhookService.PutWebhook
