@@ -9,7 +9,7 @@ import (
 const stateCookie = "__Host-warifu-sign-on"
 
 // stateCookies each tie one sign-on to the browser that started it, so that several tabs can sign on
-// at once. Earlier releases know only the first.
+// at once.
 var stateCookies = []string{stateCookie, stateCookie + "-2", stateCookie + "-3"}
 
 // freeCookie returns the name of a cookie without a sign-on, or else of the one with the oldest.
