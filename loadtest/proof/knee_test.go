@@ -64,9 +64,8 @@ func checkDisk(t *testing.T, s *timeSlicedServer, knee float64) {
 		t.Fatal("no growth was measured")
 	}
 	got := s.fillUntilCompacted(t, knee)
-	predicted, err := m.Growth.At(int64(got.Records), 0)
-	must(t, err)
-	checkPrediction(t, fmt.Sprintf("disk at %.0f records from %.0f, MB", got.Records, m.RecordsMost), predicted.Bytes/1e6, tableBytes(got)/1e6, diskTolerance)
+	predicted := m.Growth.Line.At(got.Records)
+	checkPrediction(t, fmt.Sprintf("disk at %.0f records from %.0f, MB", got.Records, m.RecordsMost), predicted/1e6, tableBytes(got)/1e6, diskTolerance)
 }
 
 // tableBytes leaves out the log, which does not grow with the records.

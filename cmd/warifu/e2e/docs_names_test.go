@@ -67,7 +67,8 @@ var (
 
 // foreignNames look like options, but come from AWS, Twilio, a Python library or the TypeScript SDK.
 var foreignNames = []string{
-	"CallSid", "ExceptionGroup", "FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod", "MessageSid", "RedirectResponse",
+	"CallSid", "ExceptionGroup", "FunctionResponseTypes", "IdempotencyOptions", "MessageRetentionPeriod", "MessageSid",
+	"RedirectResponse", "StrEnum", "TaskGroup",
 }
 
 var pythonPages = []string{"docs/build/celery.md", "docs/build/python.md", "docs/reference/python.md"}

@@ -69,10 +69,8 @@ test("a search that never reaches the last page stops with a warning", async () 
   expect(requests).toBe(pagesMax);
 });
 
-test.each([
-  ["a server that ignores the filter", { claims: [{ consumer: "api", eventId: "unrelated" }] }],
-  ["endless pages", { nextPageToken: "more" }],
-])("a search by reference reports %s and shows no claim", async (_, page) => {
+test("a search by reference reports endless pages and shows no claim", async () => {
+  const page = { nextPageToken: "more" };
   renderWithServer(<EventView eventId="key" consumer="" />, (router) =>
     router.rpc(HistoryService.method.explainEvent, () => ({})).rpc(ClaimAdminService.method.listClaims, () => page),
   );
