@@ -111,7 +111,7 @@ func (c *checker) object(parent *field) *fault.Fault {
 			return invalid
 		}
 	}
-	return nil
+	return nil //nolint:nilerr // the caller finds a syntax error in c.err
 }
 
 func (c *checker) field(f *field) *fault.Fault {
