@@ -360,15 +360,17 @@ def test_forked_child_renews_and_completes_while_its_parent_does(other, server, 
     assert server.state(replace(event, id=f"{event.id}-child")) == "COMPLETED"
 
 
-def test_exit_sends_a_pending_release_of_a_dropped_client(proxy, server, event):
+@pytest.mark.parametrize(("kind", "run"), [("Client", ""), ("AsyncClient", "asyncio.run")])
+def test_exit_sends_a_pending_release_of_a_dropped_client(proxy, server, event, kind, run):
     program = f"""
-import contextlib, gc, warifu
+import asyncio, contextlib, gc, warifu
 def refuse(_): raise warifu.Retryable
 with contextlib.suppress(warifu.WarifuError):
-    warifu.Client(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease=300)
+    {run}(warifu.{kind}(timeout=30).do(warifu.Event("orders", "{event.id}"), refuse, lease=300))
 gc.collect()
 """
-    proxy.lose_requests["Release"] = 3
+    # Unlike that of a lost request, this error refers to no frame that would keep the client's state alive.
+    proxy.rewrite["Release"] = lambda _, forward: forward() if len(proxy.requests["Release"]) > 3 else (503, b"")
     settings = {"WARIFU_URL": proxy.url, "WARIFU_API_KEY": server.key}
     subprocess.run([sys.executable, "-c", program], env=ENV | settings, timeout=TIMEOUT, check=True)
     assert server.state(event) == "RELEASED"

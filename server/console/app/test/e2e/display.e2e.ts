@@ -44,7 +44,7 @@ const views = [
   "audit",
 ];
 /** One docs page of each kind: a list, prose with code and tables, a reference and search results. */
-const documents = ["", "policies", "reference/errors", "search?q=lease"];
+const documents = ["", "build/policies", "reference/errors", "search?q=lease"];
 const sizes = [
   { width: 1280, height: 800 },
   { width: 390, height: 844 },
