@@ -10,7 +10,7 @@ var mutants = []mutant{
 		`"warifu: failed to renew a lease"); return`,
 	},
 	{"completion-not-resent", "sdk/go/do_completion.go", "c.pending.enqueue(p)", "c.pending.remove(p)"},
-	{"attempt-not-abandoned", "sdk/go/failure_policy.go", "c.abandonClaim(e, s, err, s.wait != 0)", ""},
+	{"attempt-not-abandoned", "sdk/go/failure_policy.go", "c.abandonClaim(e, s.attemptID, err != nil && s.wait != 0)", ""},
 	{
 		"unconfirmed-copy-acked", "sdk/go/internal/delivery/copy_result.go",
 		"m.await(CopyDelayed, wait)", "m.await(CopyDelayed, wait); if m.in.Stopping { m.finish(Acknowledge) }",
