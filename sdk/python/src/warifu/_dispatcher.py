@@ -163,9 +163,11 @@ class Dispatcher:
             overloaded = self._load >= _LOAD_MAX
         for call, done, _ in expired:
             if overloaded and call.method == "Claim":
-                call.end = WarifuError("OVERLOADED", "this client holds as many leases as it can renew")
+                call.end = WarifuError("OVERLOADED", "this client holds as many leases as it can renew; deliver the event later")
             else:
-                call.end = WarifuError("UNAVAILABLE", f"{call.method} was not sent, because earlier requests are unanswered")
+                call.end = WarifuError(
+                    "UNAVAILABLE", f"{call.method} was not sent: earlier requests are unanswered; check the server"
+                )
             call.end.not_applied = not call.sent
             done()
 

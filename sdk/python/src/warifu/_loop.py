@@ -49,7 +49,7 @@ class LoopState:
     def check_outage(self, arrived: float) -> None:
         """In an outage, a caller that has waited for a whole timeout fails, because each turn could take three more."""
         if self._outage and time.monotonic() - arrived > self._timeout:
-            error = WarifuError("UNAVAILABLE", "the claim was not sent, because earlier ones got no answer")
+            error = WarifuError("UNAVAILABLE", "the claim was not sent, because earlier ones got no answer; check the server")
             error.not_applied = True
             raise error
 

@@ -34,7 +34,7 @@ def start(target: Callable[[], None]) -> None:
         else:
             threading.Thread(target=target, name="warifu", daemon=True, context=Context()).start()
     except RuntimeError as cause:
-        raise WarifuError("OVERLOADED", f"cannot start a background thread: {cause}") from cause
+        raise WarifuError("OVERLOADED", f"cannot start a background thread: {cause}; raise the process's thread limit") from cause
 
 
 def wait(subscribe: Callable[[Callable[[], object]], None], timeout: float) -> None:
