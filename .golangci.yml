@@ -68,7 +68,7 @@ linters:
           # The consumer loop's rules are pure, so that traces and the explorer can drive them.
           files: ["**/sdk/go/internal/delivery/*.go", "**/sdk/go/internal/outage/*.go", "!$test"]
           list-mode: strict
-          allow: [fmt, math$, math/bits, net/url, slices, time, github.com/warifu/warifu/internal/backoff]
+          allow: [fmt, math$, math/bits, net/url, slices, time, github.com/warifu/warifu/sdk/go/shared/backoff]
         storage:
           files: ["**/storage/*.go", "!$test"]
           list-mode: strict
@@ -97,7 +97,7 @@ linters:
           allow:
             - $gostd
             - github.com/warifu/warifu/retention
-            - github.com/warifu/warifu/internal/backoff
+            - github.com/warifu/warifu/sdk/go/shared/backoff
             - github.com/warifu/warifu/internal/format
             - github.com/warifu/warifu/storage$
             - github.com/warifu/warifu/storage/claim
@@ -113,18 +113,18 @@ linters:
           allow: [$gostd, github.com/warifu/warifu/internal/lockwait, github.com/warifu/warifu/internal/txgroup, github.com/warifu/warifu/storage$, github.com/warifu/warifu/storage/claim]
         shared:
           # The server and the drivers import these, so they must not pull in the client.
-          files: ["**/internal/backoff/*.go", "**/internal/breaker/*.go", "**/internal/deadline/*.go", "**/internal/txgroup/*.go", "!$test"]
+          files: ["**/sdk/go/shared/backoff/*.go", "**/sdk/go/shared/breaker/*.go", "**/sdk/go/shared/deadline/*.go", "**/internal/txgroup/*.go", "!$test"]
           list-mode: strict
           allow: [$gostd]
         journal:
           # Two users of one crash-safe file format; no client code comes with it.
           files: ["**/server/journal/*.go", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/internal/filelog]
+          allow: [$gostd, github.com/warifu/warifu/storage/claim, github.com/warifu/warifu/sdk/go/shared/filelog]
         filelog:
-          files: ["**/internal/filelog/**", "!$test"]
+          files: ["**/sdk/go/shared/filelog/**", "!$test"]
           list-mode: strict
-          allow: [$gostd, github.com/warifu/warifu/internal/filelog]
+          allow: [$gostd, github.com/warifu/warifu/sdk/go/shared/filelog]
         server:
           files: ["**/server/**", "!**/server/journal/*.go", "!$test"]
           list-mode: lax

@@ -17,7 +17,7 @@ no_inlining = $(foreach pattern,$(1),'-gcflags=$(pattern)=-l -dwarf=false')
 # pebblegozstd and nomsgpack leave out a C library and Gin's largest dependency. The compiler is
 # faster without debug information and with fewer garbage collections.
 export CGO_ENABLED := 0
-BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd,nomsgpack -gcflags=all=-dwarf=false \
+BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd,nomsgpack,whitebox -gcflags=all=-dwarf=false \
   '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
 # The Redis clients are the slowest packages to compile. Only benchmarks and the relay need them fast.
 ifeq ($(filter %bench relay,$(MAKECMDGOALS)),)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/storage/registry"

@@ -17,9 +17,9 @@ import (
 
 	engine "github.com/cockroachdb/pebble/v2"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/server/tenant"

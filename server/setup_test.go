@@ -26,8 +26,8 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/inprocess"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/inprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/tenant"

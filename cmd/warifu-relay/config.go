@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/warifu/warifu/cmd/internal/appdb"
-	"github.com/warifu/warifu/internal/readlimit"
 	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 const maxWorkers = 8 // each batch leases up to 8 of the outbox's 64 slots

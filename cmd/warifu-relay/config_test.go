@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 // sdk/go/brokers/conformance tests the program with real brokers.

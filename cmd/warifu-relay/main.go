@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/warifu/warifu/internal/version"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 )
 
 // errConfig marks a problem that a restart cannot fix.
@@ -23,7 +23,7 @@ var errConfig = errors.New("invalid configuration")
 // errVersion reports that the arguments ask for the version.
 var errVersion = errors.New("version requested")
 
-// buildVersion is set with -ldflags "-X main.buildVersion=…". See internal/version.
+// buildVersion is set with -ldflags "-X main.buildVersion=…". See sdk/go/shared/version.
 var buildVersion string
 
 func main() {

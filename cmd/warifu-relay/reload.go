@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 // reloadInterval is how often the relay looks for rotated credentials.

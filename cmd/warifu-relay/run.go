@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/warifu/warifu/internal/version"
 	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 

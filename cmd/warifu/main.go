@@ -11,7 +11,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/cli"
 )
 
-// buildVersion is set with -ldflags "-X main.buildVersion=…". See internal/version.
+// buildVersion is set with -ldflags "-X main.buildVersion=…". See sdk/go/shared/version.
 var buildVersion string
 
 func main() { os.Exit(cli.Main(buildVersion)) }

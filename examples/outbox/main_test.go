@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The example is a shop that publishes each order through an outbox, and a stock service that applies

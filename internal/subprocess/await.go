@@ -6,7 +6,7 @@ import (
 	"net"
 	"regexp"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Await polls until done returns true. It fails as soon as the process has exited, or when ctx ends

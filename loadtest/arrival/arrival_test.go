@@ -8,7 +8,7 @@ import (
 
 	"github.com/warifu/warifu/loadtest/arrival"
 	"github.com/warifu/warifu/loadtest/scenario"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // randomSeed returns a new seed for each run, and logs it.

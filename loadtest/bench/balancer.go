@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/internal/balancerconf"
 	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // balancer is a running proxy in front of one server.

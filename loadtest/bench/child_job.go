@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // job describes one measurement. Each job runs in a new child process, so that it does not inherit

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/peers"
 	"github.com/warifu/warifu/loadtest/ratio"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // workload spreads a job's events at random. The zero value is one client and one consumer.

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/ratio"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // scrapesMade is a key of Sample.Extra.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/measure"
 	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // cpu is the CPU time of the server's process, in seconds.

@@ -6,9 +6,9 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/oracle"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // callSDK claims through the SDK, waits as long as a handler would take, and completes.

@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/arrival"
 	"github.com/warifu/warifu/loadtest/oracle"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Stream generates one of a scenario's streams of claims, and checks the responses. It lasts for

@@ -16,8 +16,8 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/keyfile"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 )
 
 // Target holds one tenant's clients for the server under test.

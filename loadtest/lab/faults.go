@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // validateScenario returns an error for each part of the scenario that cannot run in a lab, the set

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/process"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Plan configures a measurement.

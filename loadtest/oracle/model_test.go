@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/loadtest/oracle"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The oracle watches a load test's requests and responses, and reports violations of the

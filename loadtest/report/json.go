@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 )
 
 // bytesMax limits the size of a report file. A report grows by about 600 bytes per second of load,

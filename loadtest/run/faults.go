@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // injectFault waits until f is due, injects it and adds it to the report.

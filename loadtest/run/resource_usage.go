@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scrape"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // snapshot holds the cumulative resource use of the load generator, the server, and any processes

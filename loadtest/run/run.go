@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/loadtest/drive"
 	"github.com/warifu/warifu/loadtest/report"
 	"github.com/warifu/warifu/loadtest/scenario"
 	"github.com/warifu/warifu/loadtest/scrape"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Config configures a run. Scenario, Targets, URL, RunID, Processes and Clock are required.

@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 )
 
 // Defaults of a scenario.

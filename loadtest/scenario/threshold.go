@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 )
 
 // A load test runs in stages (periods of time), and its traffic consists of named streams. An arrival

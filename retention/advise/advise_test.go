@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const day = 24 * time.Hour

@@ -12,7 +12,7 @@ import (
 
 	"github.com/warifu/warifu/retention/capacity"
 	"github.com/warifu/warifu/retention/capacity/model"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // rounds returns the number of random cases, which is larger if WARIFU_SOAK is set.

@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )

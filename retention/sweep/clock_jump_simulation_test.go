@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/sweep"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 	"github.com/warifu/warifu/storage/storetime"
 )
 

@@ -3,7 +3,7 @@ package sweep
 import (
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The rate is in rows per second. In a load, expiring is the keys that expire per second,

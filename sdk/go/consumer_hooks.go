@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/internal/hooks"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
 )
 
 // clientHooks has the operations that the consumer loop, the middleware and the proxy need beyond

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 const (

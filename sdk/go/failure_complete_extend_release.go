@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/shutdown"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // complete sends a completion to the server, or journals it for an unprotected grant. Like extend

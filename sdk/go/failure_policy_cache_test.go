@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // During an outage, a consumer's policy either fails closed, with an error, or fails open: the event

@@ -17,7 +17,7 @@ import (
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/inprocess"
+	"github.com/warifu/warifu/sdk/go/shared/inprocess"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/warifu/warifu/internal/keyfile"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // outageKinds returns functions that each start one kind of outage.

@@ -1,6 +1,6 @@
 package warifu
 
-import "github.com/warifu/warifu/internal/version"
+import "github.com/warifu/warifu/sdk/go/shared/version"
 
 // Version is the SDK's semantic version, without a leading "v". The server and both SDKs of one
 // release have the same version.

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // ClaimWait is a long poll: while another attempt holds the event, the caller waits, and the

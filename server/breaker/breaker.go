@@ -1,4 +1,4 @@
-// Package breaker applies the circuit breaker of internal/breaker to a store, so that claims fail
+// Package breaker applies the circuit breaker of sdk/go/shared/breaker to a store, so that claims fail
 // fast while the store is not responding. Occasional claims are let through as probes, to detect
 // that the store has recovered.
 //
@@ -20,7 +20,7 @@ package breaker
 import (
 	"fmt"
 
-	"github.com/warifu/warifu/internal/breaker"
+	"github.com/warifu/warifu/sdk/go/shared/breaker"
 	"github.com/warifu/warifu/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/warifu/warifu/internal/breaker"
+	"github.com/warifu/warifu/sdk/go/shared/breaker"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 )

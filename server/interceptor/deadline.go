@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/deadline"
+	"github.com/warifu/warifu/sdk/go/shared/deadline"
 	"github.com/warifu/warifu/server/fault"
 )
 

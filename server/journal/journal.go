@@ -19,8 +19,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/internal/filelog"
-	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 	"github.com/warifu/warifu/storage/claim"
 )
 

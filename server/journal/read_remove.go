@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // Record is a journal entry and its position in the journal.

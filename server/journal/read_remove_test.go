@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/warifu/warifu/internal/filelog"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // End closes the current file. Front returns the oldest file, however its entries were batched.

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/warifu/warifu/internal/filelog"
-	"github.com/warifu/warifu/internal/filelog/disk"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 	"github.com/warifu/warifu/storage/claim"
 )
 

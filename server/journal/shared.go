@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 )
 
 // Servers on a database can share a root directory, even if their databases differ. The root holds

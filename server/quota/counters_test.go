@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // grant claims an event of tenant 1 in the store and notes the decision on the given server.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 var someTime = claim.FromTime(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server/internal/joblist"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"

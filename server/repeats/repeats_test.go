@@ -8,8 +8,8 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const start = claim.Time(1_772_366_400_000_000)

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // The registry stores tenants, keys and jobs, and every write raises its revision. A server polls it

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/storage/registry"
 )
 

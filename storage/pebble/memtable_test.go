@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 func putOp(dst []byte, kind byte, bucket int64, key, value string) []byte {

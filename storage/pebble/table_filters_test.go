@@ -17,11 +17,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 	"github.com/warifu/warifu/storage/transfer"
 )
 

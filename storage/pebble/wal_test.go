@@ -10,9 +10,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/storagetest"
 	"github.com/warifu/warifu/storage/storagetest/crashdisk"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // testLog is a write-ahead log of small segments. The log stores each segment header

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/sqlstore"
 	"github.com/warifu/warifu/storage/storagetest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // An insert rebuilds its records instead of reading them, so they must equal the stored ones.

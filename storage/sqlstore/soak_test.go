@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // historiesShort is the number of random histories in an ordinary run. A soak run uses rapid's

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 func TestClaimFileInShiftJISNeedsTheEncodingFlag(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 func TestClaimsInDoubtAreExportedAndResolvedFromACSVFile(t *testing.T) {

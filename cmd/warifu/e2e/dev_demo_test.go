@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // startDemo starts `warifu dev --demo`, points f's commands at it and waits until the scenarios

@@ -40,12 +40,12 @@ var importRules = []importRule{
 	// time and crypto link os and net indirectly, so only depguard can forbid importing those.
 	{packages: []string{"storage/claim"}, stdlibOnly: true, forbidden: []string{"context", "net", "database/sql"}},
 	{packages: []string{"storage"}, allowed: []string{"storage/claim"}, stdlibOnly: true},
-	{packages: drivers, allowed: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "internal/backoff", "internal/claimshard", "internal/cowmap", "internal/lockwait", "internal/progress", "internal/txgroup"}},
+	{packages: drivers, allowed: []string{"storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/storetime", "storage/transfer", "sdk/go/shared/backoff", "internal/claimshard", "internal/cowmap", "internal/lockwait", "internal/progress", "internal/txgroup"}},
 	{packages: []string{"storage/transfer"}, allowed: []string{"storage/claim", "storage/registry"}, stdlibOnly: true},
 	{packages: []string{"storage/activity", "storage/codec", "storage/registry", "storage/storetime"}, allowed: []string{"storage/claim"}, stdlibOnly: true},
 	{
 		packages:  []string{"storage/sqlstore/migrate"},
-		allowed:   []string{"storage", "storage/claim", "internal/backoff", "internal/progress"},
+		allowed:   []string{"storage", "storage/claim", "sdk/go/shared/backoff", "internal/progress"},
 		forbidden: []string{"testing"},
 	},
 	{packages: []string{"retention/leasejob"}, allowed: []string{"storage", "storage/claim", "storage/registry"}, stdlibOnly: true},
@@ -53,23 +53,23 @@ var importRules = []importRule{
 	{packages: []string{"retention/capacity", "retention/capacity/model"}, allowed: []string{"internal/format", "retention/capacity/model", "retention/size", "retention/window", "storage/claim"}, stdlibOnly: true},
 	{
 		packages:   []string{"retention/*", "retention/*/*"},
-		allowed:    []string{"storage", "storage/claim", "storage/registry", "retention/*", "internal/backoff", "internal/format"},
+		allowed:    []string{"storage", "storage/claim", "storage/registry", "retention/*", "sdk/go/shared/backoff", "internal/format"},
 		stdlibOnly: true,
 	},
 	{packages: []string{"server/arbiter"}, allowed: []string{"storage", "storage/claim", "internal/lockwait", "internal/txgroup"}, stdlibOnly: true},
 	{packages: []string{"internal/lockwait", "internal/restoremark"}, allowed: []string{"storage", "storage/claim"}, stdlibOnly: true},
 	{
 		packages:  []string{"server", "server/*", "server/internal/*"},
-		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/filelog", "internal/filelog/disk", "internal/format", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/settingrisk", "internal/streamsocket", "internal/txgroup"},
+		allowed:   []string{"api", "api/stream", "docs", "api/gen/*/*", "api/gen/*/*/*", "storage", "storage/activity", "storage/claim", "storage/codec", "storage/registry", "storage/sealed", "storage/storetime", "retention/*", "retention/capacity/model", "server/*", "server/internal/*", "sdk/go/shared/backoff", "sdk/go/shared/breaker", "internal/cowmap", "sdk/go/shared/deadline", "sdk/go/shared/filelog", "sdk/go/shared/filelog/disk", "internal/format", "internal/lockwait", "internal/restoremark", "internal/progress", "internal/settingrisk", "sdk/go/shared/streamsocket", "internal/txgroup"},
 		forbidden: []string{"github.com/cockroachdb/pebble", "github.com/jackc/pgx", "testing"},
 	},
 	// Shared utilities depend on no other layer.
-	{packages: []string{"internal/backoff", "internal/breaker", "internal/cowmap", "internal/deadline", "internal/format", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
-	{packages: []string{"internal/poll", "internal/subprocess"}, allowed: []string{"internal/backoff", "internal/poll"}, stdlibOnly: true, forbidden: []string{"testing"}},
-	{packages: []string{"internal/filelog", "internal/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"internal/filelog", "internal/filelog/*"}, stdlibOnly: true},
+	{packages: []string{"sdk/go/shared/backoff", "sdk/go/shared/breaker", "internal/cowmap", "sdk/go/shared/deadline", "internal/format", "internal/progress", "internal/txgroup"}, stdlibOnly: true},
+	{packages: []string{"sdk/go/shared/poll", "internal/subprocess"}, allowed: []string{"sdk/go/shared/backoff", "sdk/go/shared/poll"}, stdlibOnly: true, forbidden: []string{"testing"}},
+	{packages: []string{"sdk/go/shared/filelog", "sdk/go/shared/filelog/*", "sdk/go/internal/runjournal"}, allowed: []string{"sdk/go/shared/filelog", "sdk/go/shared/filelog/*"}, stdlibOnly: true},
 	{packages: []string{"sdk/go/internal/eventcache", "sdk/go/internal/leases"}, allowed: []string{"sdk/go/internal/eventcache"}, stdlibOnly: true},
 	// The client's lower layers import only downwards, and never the client.
-	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, allowed: []string{"internal/backoff", "internal/deadline", "internal/shutdown"}, stdlibOnly: true},
+	{packages: []string{"sdk/go/internal/detach", "sdk/go/internal/resend"}, allowed: []string{"sdk/go/shared/backoff", "sdk/go/shared/deadline", "sdk/go/shared/shutdown"}, stdlibOnly: true},
 	{packages: []string{"sdk/go/internal/transport"}, allowed: belowTransport, forbidden: notInClients},
 	{packages: []string{"sdk/go/internal/retry"}, allowed: slices.Concat(belowTransport, []string{"sdk/go/internal/transport"}), forbidden: notInClients},
 	{
@@ -79,7 +79,7 @@ var importRules = []importRule{
 	},
 	{
 		packages:  []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
-		allowed:   []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "internal/filelog/*"},
+		allowed:   []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "sdk/go/shared/filelog/*"},
 		forbidden: notInClients,
 	},
 }
@@ -194,7 +194,7 @@ func TestImportRulesRejectKnownViolations(t *testing.T) {
 		{"server/tenant", module + "/sdk/go"},
 		{"server/breaker", module + "/sdk/go/sqltx"},
 		{"sdk/go", module + "/storage/claim"},
-		{"internal/breaker", module + "/sdk/go"},
+		{"sdk/go/shared/breaker", module + "/sdk/go"},
 		{"sdk/go/internal/eventcache", "github.com/maypok86/otter/v2"},
 		{"sdk/go/internal/resend", module + "/sdk/go"},
 		{"sdk/go/internal/transport", module + "/sdk/go/internal/retry"},

@@ -14,7 +14,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // startOnce starts `warifu once` for event "e" of consumer "c", with a shell script as its command.

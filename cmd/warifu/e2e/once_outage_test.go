@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // `warifu once` claims an event, runs a command and stores its outcome. exit.OnceLater means that the

@@ -10,7 +10,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // newDevWorkDir starts a dedicated `warifu dev` and points the directory's commands at it.

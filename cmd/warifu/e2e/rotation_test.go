@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // A webhook reports claims in doubt, whose lease expired under the HOLD policy. One receiver serves

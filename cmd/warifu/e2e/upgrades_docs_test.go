@@ -45,7 +45,7 @@ func TestUpgradesPageListsTheCurrentFormatVersions(t *testing.T) {
 			constant("storage/pebble/codec.go", "recordFormat"), constant("storage/pebble/registry_encoding.go", "registryFormat"),
 			constant("storage/pebble/open.go", "formatVersion")),
 		fmt.Sprintf("Backups (manifest %s)", constant("storage/pebble/backup.go", "manifestFormat")),
-		fmt.Sprintf("Server and SDK journals (format %s)", constant("internal/filelog/frame.go", "formatVersion")),
+		fmt.Sprintf("Server and SDK journals (format %s)", constant("sdk/go/shared/filelog/frame.go", "formatVersion")),
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("docs/reference/compatibility.md lacks %q", want)

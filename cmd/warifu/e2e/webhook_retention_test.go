@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // A webhook preset warns if a declared retention or the server's limit is shorter than the sender

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/pebble"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/daemon"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/pebble"
 )

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Under the HOLD policy, a claim whose lease expires is in doubt until an operator acts. A Prometheus

@@ -17,11 +17,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )

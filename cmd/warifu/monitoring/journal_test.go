@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/server/presence"
 	"github.com/warifu/warifu/storage/sqlstore/pgtest"
 )

@@ -13,9 +13,9 @@ import (
 
 	"github.com/prometheus/common/model"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/promtest"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 const rulesFile = repository + "/deploy/observability/prometheus/warifu.rules.yaml"

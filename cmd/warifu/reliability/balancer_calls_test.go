@@ -15,7 +15,7 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 const claimServicePath = "/warifu.v1.ClaimService/"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/warifu/warifu/api/stream"
 	"github.com/warifu/warifu/internal/balancerconf"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // countingProxy sits in front of a server. It counts plain HTTP calls, and requests to upgrade

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/balancerconf"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // balancer runs a configuration from deploy/balancers, as package balancerconf adapts it.

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // testdata/traffic is a client that handles events continuously, and prints a line for each outcome.

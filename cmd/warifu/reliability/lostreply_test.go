@@ -11,8 +11,8 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // lossyClient is an SDK client whose network loses replies. Its plain client has a reliable

@@ -10,8 +10,8 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // Environment variables of the tests. Child processes get no WARIFU_ variable, because the

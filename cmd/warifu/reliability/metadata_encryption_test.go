@@ -9,7 +9,7 @@ import (
 	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // metadataFixture is an installation with encryption at rest, and a tenant whose results have a

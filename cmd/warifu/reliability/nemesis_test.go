@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // This file has the workers of the nemesis test. They record every grant and final response in the

@@ -14,8 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Workers stay busy through a rolling upgrade, a password rotation, a scale-out and a frozen

@@ -9,8 +9,8 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // attemptCounts are the numbers of concurrent attempts to test.

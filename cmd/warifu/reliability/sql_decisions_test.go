@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // These helpers deliver single events to servers that may still be recovering from a database fault.

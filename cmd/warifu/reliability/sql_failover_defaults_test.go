@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 func TestLossyFailoverHoldsBackPaymentsWhileFailOpenConsumersContinue(t *testing.T) {

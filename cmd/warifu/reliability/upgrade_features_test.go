@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // aliasBindingAndWebhook returns the commands that store an alias (a second name of a consumer),

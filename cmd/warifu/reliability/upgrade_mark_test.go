@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // After a database restore, a server sets a provisional restore mark, which refuses earlier events as

@@ -14,7 +14,7 @@ import (
 	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // At every stage of a rolling upgrade and its rollback, the test makes admin changes with the CLI of

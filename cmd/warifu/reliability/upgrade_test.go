@@ -9,7 +9,7 @@ import (
 	"testing"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // simulation is one run of a plan: its servers, workers, brokers, network and operator, on virtual time.

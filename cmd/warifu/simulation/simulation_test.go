@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/storagetest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 const (

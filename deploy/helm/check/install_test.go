@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/controlplane"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 

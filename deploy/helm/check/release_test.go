@@ -13,8 +13,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/warifu/warifu/internal/controlplane"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 const chart = "../warifu"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/version"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 )
 
 func TestRejectsUnsafeValues(t *testing.T) {

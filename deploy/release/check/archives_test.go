@@ -9,8 +9,8 @@ import (
 
 	"github.com/warifu/warifu/internal/controlplane"
 	"github.com/warifu/warifu/internal/subprocess"
-	"github.com/warifu/warifu/internal/version"
 	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )

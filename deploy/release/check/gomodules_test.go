@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/subprocess"
-	"github.com/warifu/warifu/internal/version"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 )
 
 const module = "github.com/warifu/warifu"

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/internal/subprocess"
-	"github.com/warifu/warifu/internal/version"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 

@@ -48,7 +48,7 @@ func copies(version string) []versionCopy {
 	}
 	return []versionCopy{
 		{"VERSION", `^()\S+(\s*)$`, version},
-		{"internal/version/version.go", `(const Number = ")[^"]+(")`, version},
+		{"sdk/go/shared/version/version.go", `(const Number = ")[^"]+(")`, version},
 		{"sdk/typescript/src/version.ts", `(const version = ")[^"]+(")`, version},
 		{"package*.json", npmPackage, version},
 		{"sdk/typescript/package*.json", npmPackage, version},

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	kube "github.com/warifu/warifu/internal/controlplane"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // namespace is the target of one installation. Terraform reaches the control plane through the

@@ -19,8 +19,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	kube "github.com/warifu/warifu/internal/controlplane"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // containerFiles holds the volumes that a container would see, below a temporary directory.

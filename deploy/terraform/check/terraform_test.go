@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // currentSource is the deploy directory of the working tree.

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strconv"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 var auditedTenants = regexp.MustCompile(`\nwarifu_census_tenants_total (\d+)`)

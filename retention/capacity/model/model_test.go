@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/retention/size"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // wantNear checks that got is within a relative tolerance of want.

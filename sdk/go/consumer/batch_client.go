@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // This file adapts the client of a Service handler to a process that is frozen between invocations.

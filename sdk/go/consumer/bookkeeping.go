@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // Workers share what they know about a message through bookkeeping events, which have no effect.

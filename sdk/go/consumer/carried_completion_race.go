@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // A duplicate in the source can take over the expired lease before any worker has read the parked copy, and

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // A worker renews the crash marker, a bookkeeping event, during an isolated run, and then releases it.

@@ -8,13 +8,13 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 
-	"github.com/warifu/warifu/internal/hooks"
-	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/hooks"
-	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // Supervisors kill a process 30 s after they tell it to stop. The steps of a shutdown therefore end

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/observe"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // SingleActive keeps one worker active on a source, so that the order of each key holds across workers and

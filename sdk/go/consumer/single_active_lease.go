@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // The active worker is the one that holds the lease of a bookkeeping event.

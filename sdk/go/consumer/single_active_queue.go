@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // RabbitMQ returns a worker's messages only when its connection closes. The active worker therefore subscribes only

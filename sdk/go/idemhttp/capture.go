@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/cors"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 )
 
 // capture is the ResponseWriter that the handler receives. It buffers the response until Warifu has

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/warifu/warifu/internal/cors"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 )
 
 // Replays and error responses skip the wrapped handler, and any CORS middleware inside it. This

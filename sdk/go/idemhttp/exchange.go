@@ -17,9 +17,9 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/warifu/warifu/internal/cors"
-	"github.com/warifu/warifu/internal/rpcwire"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 // exchange is the middleware's state for one HTTP request. It claims the request's idempotency key

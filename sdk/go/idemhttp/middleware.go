@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/observe"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 )
 
 // Middleware makes handlers idempotent. It can wrap any number of handlers, and is safe

@@ -8,9 +8,9 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/warifu/warifu/internal/rpcwire"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/observe"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 // With an observing backend, the middleware refuses no request for lack of a key, a caller or a

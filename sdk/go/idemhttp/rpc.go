@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/warifu/warifu/internal/rpcwire"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 // This file holds the rules for RPCs that reach the middleware. Unary Connect calls follow HTTP's

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/cors"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 

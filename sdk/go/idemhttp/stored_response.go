@@ -13,9 +13,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/warifu/warifu/internal/cors"
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/idem"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 )
 
 // The metadata keys of a stored response. The response body is stored unchanged as the result's

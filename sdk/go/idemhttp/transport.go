@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/rpcwire"
 	"github.com/warifu/warifu/sdk/go/internal/idem"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 // transportBytesMax bounds a request or response body that a Transport buffers.

@@ -4,8 +4,8 @@ import (
 	"encoding/hex"
 	"time"
 
-	"github.com/warifu/warifu/internal/hooks"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
 )
 
 // This file deduplicates webhooks whose handler checks the signature, as a service behind the proxy

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/sdk/go/sqltx"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // flakyDB fails statements before or after they run. Once it is dead, like its

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 

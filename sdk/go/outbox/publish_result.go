@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // The states of an event in the outbox table. A parked event is not retried until an operator acts.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // A failed message is retried after a delay, or parked: set aside for an operator.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // The relay publishes each key's events in order, so an event that cannot be published blocks the

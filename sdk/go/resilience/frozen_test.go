@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 	"github.com/warifu/warifu/storage/storagetest"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The server restarts and crashes at random while replies are lost. Clients resend

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/server/tenant"
 )
 

@@ -12,7 +12,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Link is a simulated connection between clients and the test server, on which a test injects

@@ -10,8 +10,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/inprocess"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/inprocess"
 	"github.com/warifu/warifu/server"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/storage"

@@ -22,7 +22,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server/internal/flusher"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"

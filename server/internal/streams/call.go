@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/deadline"
+	"github.com/warifu/warifu/sdk/go/shared/deadline"
 )
 
 // call implements connect.ServerStream for one unary call. It reads the message only

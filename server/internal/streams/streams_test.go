@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 )
 
 // The server has room for one more stream. The first socket gets a Ping frame, and the second GoAway.

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 	"github.com/warifu/warifu/storage"
 )
 

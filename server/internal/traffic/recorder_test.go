@@ -14,11 +14,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/server/tenant"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/activity"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // The Recorder counts claims per tenant, consumer and minute, and flushes them into rollup rows at

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // With these variables set, the test binary starts a server and waits to be killed.

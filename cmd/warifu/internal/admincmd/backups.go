@@ -15,8 +15,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/internal/format"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 const backupPollInterval = time.Second

@@ -14,7 +14,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 	"github.com/warifu/warifu/storage/claim"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/task"
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 const (

@@ -23,8 +23,8 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
-	"github.com/warifu/warifu/internal/keyfile"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 	"github.com/warifu/warifu/server/tenant"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 )
 
 var flagTypes = map[string]reflect.Type{

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 )
 
 // PolicyEnums holds the enum values of a consumer's policy.

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/tlsfiles"
 	"github.com/warifu/warifu/internal/format"
+	"github.com/warifu/warifu/internal/input"
 	"github.com/warifu/warifu/server/interceptor"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/pagetoken"

@@ -10,7 +10,7 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server/backup"
 	"github.com/warifu/warifu/storage/pebble"
 )

@@ -4,8 +4,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/retention/doubt"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/registry"
 )

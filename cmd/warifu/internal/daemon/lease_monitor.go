@@ -6,9 +6,9 @@ import (
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/webhook"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server/interceptor"
 	quotas "github.com/warifu/warifu/server/quota"
 	"github.com/warifu/warifu/storage/claim"

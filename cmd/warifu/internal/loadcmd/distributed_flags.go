@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/warifu/warifu/api/input"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
 	"github.com/warifu/warifu/cmd/warifu/internal/output"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
+	"github.com/warifu/warifu/internal/input"
 	loadreport "github.com/warifu/warifu/loadtest/report"
 	loadrun "github.com/warifu/warifu/loadtest/run"
 	"github.com/warifu/warifu/loadtest/scenario"

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
-	"github.com/warifu/warifu/internal/poll"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // stallingReader stands for a slow consumer of the command's output. Its first bytes take longer than

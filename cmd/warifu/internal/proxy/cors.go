@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/warifu/warifu/internal/cors"
+	"github.com/warifu/warifu/sdk/go/shared/cors"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Under HOLD, a request whose lease expires without an outcome is in doubt: it waits for an operator,

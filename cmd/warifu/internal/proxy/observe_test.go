@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // In observe mode the proxy forwards every request, and only counts what it would have decided. The

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/warifu/warifu/internal/rpcwire"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 const problemBase = "https://github.com/warifu/warifu/blob/main/sdk/go/idemhttp/PROBLEMS.md#"

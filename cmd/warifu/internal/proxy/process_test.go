@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // waitTimeout ends a test that hangs. It is far above what a busy machine needs.

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/warifu/warifu/api/input"
+	"github.com/warifu/warifu/internal/input"
 	"github.com/warifu/warifu/sdk/go/digest"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 )

@@ -17,10 +17,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/warifu/warifu/internal/backoff"
-	"github.com/warifu/warifu/internal/hooks"
-	"github.com/warifu/warifu/internal/shutdown"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/warifu/warifu/internal/hooks"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
 )
 
 var presets = map[string]func(...string) *idemhttp.Webhook{

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/cmd/warifu/internal/stores"
 	"github.com/warifu/warifu/cmd/warifu/internal/system"
 	"github.com/warifu/warifu/cmd/warifu/internal/workers"
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 	"github.com/warifu/warifu/server/journal"
 	"github.com/warifu/warifu/server/settle"
 	"github.com/warifu/warifu/server/tenant"

@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"runtime/debug"
 
-	"github.com/warifu/warifu/internal/version"
+	"github.com/warifu/warifu/sdk/go/shared/version"
 )
 
 // Build identifies the running binary.

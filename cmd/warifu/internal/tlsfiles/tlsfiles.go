@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/api/input"
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/internal/input"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 // Server names the files of a TLS listener. If ClientCA is set, clients must

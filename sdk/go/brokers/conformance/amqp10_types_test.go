@@ -14,8 +14,8 @@ import (
 
 	goamqp "github.com/Azure/go-amqp"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // splicer sends values that the AMQP library cannot encode, in place of binaries of the same length.

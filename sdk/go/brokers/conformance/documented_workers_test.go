@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // guide is a page of docs/build whose blocks are marked "worker".

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/brokers/kafka"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Each node dies in turn under load, so every partition leader, coordinator and controller does.

@@ -14,9 +14,9 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // A dead letter has extra headers, which the adapter must drop if the copy would be too large.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/sdk/go/outbox"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // Kafka checks each token's scope and expiry. The identity provider is a mock.

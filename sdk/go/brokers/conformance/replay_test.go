@@ -13,9 +13,9 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // A replay runs dead letters through the handler again. Events with the fault "bug" are dead-lettered

@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/internal/testbinary"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // JetStream redelivers a dead worker's messages only after AckWait, in the order in which they expire, and

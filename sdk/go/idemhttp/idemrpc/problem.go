@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/warifu/warifu/internal/rpcwire"
+	"github.com/warifu/warifu/sdk/go/shared/rpcwire"
 )
 
 // Domain is the domain of the google.rpc.ErrorInfo in the middleware's own errors. The reason is a

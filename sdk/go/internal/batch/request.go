@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/warifu/warifu/internal/deadline"
 	"github.com/warifu/warifu/sdk/go/internal/transport"
+	"github.com/warifu/warifu/sdk/go/shared/deadline"
 )
 
 // linksMax bounds the span links of one batched request. It is OpenTelemetry's default limit.

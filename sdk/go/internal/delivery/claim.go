@@ -3,7 +3,7 @@ package delivery
 import (
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // The bounds of the backoff while another attempt holds the lease, and after a failed call.

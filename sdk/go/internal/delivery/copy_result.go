@@ -1,6 +1,6 @@
 package delivery
 
-import "github.com/warifu/warifu/internal/backoff"
+import "github.com/warifu/warifu/sdk/go/shared/backoff"
 
 // The loop moves a message by publishing a copy, and acknowledges the original only after the broker has
 // confirmed that. If the confirmation is lost, it publishes again, so the broker may hold two copies. Both

@@ -3,7 +3,7 @@ package delivery
 import (
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // inPlaceMax is the longest wait for which the worker keeps a message that it could park.

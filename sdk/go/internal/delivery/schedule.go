@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // A few quick attempts cannot tell a bad message from a database restart. With a retry period,

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/warifu/warifu/internal/deadline"
-	"github.com/warifu/warifu/internal/shutdown"
+	"github.com/warifu/warifu/sdk/go/shared/deadline"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // deadlineSlack is how early a timer may fire so that calls with nearly equal deadlines can share

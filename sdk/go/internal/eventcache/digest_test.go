@@ -6,8 +6,8 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
 )
 
 // A digest is a hash of an event's content. Its scheme names the way in which it was computed.

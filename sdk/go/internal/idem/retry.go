@@ -8,7 +8,7 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // The default names of the headers that clients read and write.

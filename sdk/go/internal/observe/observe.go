@@ -4,8 +4,8 @@ package observe
 import (
 	"context"
 
-	"github.com/warifu/warifu/internal/hooks"
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/shared/hooks"
 )
 
 var hints = hooks.Of(&warifu.Client{}).ObserveHints

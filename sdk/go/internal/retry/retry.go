@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 	"github.com/warifu/warifu/sdk/go/internal/transport"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 const messageNotRetried = "the claim failed and was not retried because the circuit breaker is open"

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/genproto/googleapis/rpc/status"
 
-	"github.com/warifu/warifu/internal/backoff"
 	"github.com/warifu/warifu/sdk/go/internal/idem"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Failure is the error of one attempt of a client's call.

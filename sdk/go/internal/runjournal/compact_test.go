@@ -11,9 +11,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/warifu/warifu/internal/filelog"
-	"github.com/warifu/warifu/internal/filelog/disktest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The journal logs each run of a handler that the server has not seen. Ran ends a run with its

@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // The journal logs each run of a handler. Ran ends a run with its completion, Void removes it, and

@@ -3,7 +3,7 @@ package runjournal
 import (
 	"fmt"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // Handle is an unprotected run in flight. The journal already holds the run's begin record, and has

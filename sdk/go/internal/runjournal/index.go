@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // The journal is an append-only log. Each unprotected run has a begin record, an end record if its

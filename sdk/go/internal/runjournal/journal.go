@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // Journal holds unprotected runs until they are reconciled. It is safe for concurrent use.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // The journal logs each run of a handler. Ran ends a run with its completion, Unknown without an

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // The journal writes a "begun" record when an unprotected run starts, an "ended" record with its

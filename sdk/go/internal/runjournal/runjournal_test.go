@@ -14,9 +14,9 @@ import (
 	"time"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
-	"github.com/warifu/warifu/internal/filelog"
-	"github.com/warifu/warifu/internal/filelog/disk"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 	"github.com/warifu/warifu/storage/claim"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // childPathEnv holds a journal path when this binary runs as the child process of the SIGKILL test.

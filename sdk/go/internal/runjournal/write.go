@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/warifu/warifu/internal/filelog"
+	"github.com/warifu/warifu/sdk/go/shared/filelog"
 )
 
 // The journal is an append-only log of unprotected runs, with an in-memory index of the live ones.

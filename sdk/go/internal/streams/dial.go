@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 )
 
 const readBufferBytes = 16 << 10

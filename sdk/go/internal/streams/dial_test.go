@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 )
 
 // A stream is a WebSocket upgrade, which needs HTTP/1.1. The client's other calls keep HTTP/2.

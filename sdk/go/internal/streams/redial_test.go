@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 )
 
 func respondWithStatus(code int) http.HandlerFunc {

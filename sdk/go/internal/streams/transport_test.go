@@ -14,8 +14,8 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/stream"
-	"github.com/warifu/warifu/internal/streamsocket"
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
+	"github.com/warifu/warifu/sdk/go/shared/streamsocket"
 )
 
 // A client moves from HTTP calls to a pool of WebSocket streams once it is busy: after busyCalls (32)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/warifu/warifu/internal/breaker"
+	"github.com/warifu/warifu/sdk/go/shared/breaker"
 )
 
 // breakerRetryAfter is the retry delay for claims that were queued when the circuit breaker opened.

@@ -11,10 +11,10 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
-	"github.com/warifu/warifu/internal/breaker"
-	"github.com/warifu/warifu/internal/keyfile"
 	"github.com/warifu/warifu/sdk/go/internal/liveness"
 	"github.com/warifu/warifu/sdk/go/internal/streams"
+	"github.com/warifu/warifu/sdk/go/shared/breaker"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 )
 
 // Config has the client's options of the same names, already validated.

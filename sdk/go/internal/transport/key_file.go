@@ -8,7 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/warifu/warifu/internal/keyfile"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 )
 
 // keysPerCallMax allows for a file that changes again while a call is resent.

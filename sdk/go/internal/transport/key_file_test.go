@@ -9,7 +9,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/warifu/warifu/internal/keyfile"
+	"github.com/warifu/warifu/sdk/go/shared/keyfile"
 )
 
 // endedCall is a call that the server refused before it read the request.

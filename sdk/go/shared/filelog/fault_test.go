@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 // withNewerVersion returns a file with the next format version and a valid header checksum.

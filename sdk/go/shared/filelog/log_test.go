@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // A nil FS is the real file system. A missing parent may be a volume that is not mounted.

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/warifu/warifu/internal/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
 // Timeout bounds every wait. Only a hang reaches it, even on a busy machine.

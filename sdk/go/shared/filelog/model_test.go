@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // model tracks what a log must hold: every record that was acknowledged and not removed,

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 )
 
 // A log is a series of files, or segments. A cursor is a record's sequence number, and each file is

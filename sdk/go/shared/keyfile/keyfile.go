@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 const (

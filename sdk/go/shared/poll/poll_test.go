@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/warifu/warifu/internal/poll"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
 )
 
 func TestUntilReturnsTheLastErrorWhenTheContextEnds(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
 )
 
 // The log is a sequence of files. Front returns the oldest, and End closes the newest to appends.

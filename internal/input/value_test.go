@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // checkParser checks the value of each valid text, and the kind of error of each invalid one.

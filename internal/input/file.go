@@ -12,7 +12,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/warifu/warifu/internal/readlimit"
+	"github.com/warifu/warifu/sdk/go/shared/readlimit"
 )
 
 // Read reads all of r. It fails with ErrTooLarge if that is more than limit bytes.

@@ -30,7 +30,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 )
 
 // Errors returned by this package.

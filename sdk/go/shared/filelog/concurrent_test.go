@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
-	"github.com/warifu/warifu/internal/poll"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/poll"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // Writers append while a reader reads and removes, and then the disk crashes. Every

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/warifu/warifu/internal/filelog/disk"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 )
 
 // FS is an in-memory [disk.FS]. A simulated crash can lose the same data as a real one:

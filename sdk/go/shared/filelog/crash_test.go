@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/warifu/warifu/internal/filelog/disktest"
-	"github.com/warifu/warifu/storage/storagetest/testseed"
+	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
+	"github.com/warifu/warifu/sdk/go/shared/testseed"
 )
 
 // fileAroundLastWrite returns a log's only file with three records, and again after one
