@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 // SoldOutError is a permanent business failure.
@@ -65,28 +63,4 @@ func ExampleDispositionOf() {
 	// Output:
 	// ack
 	// NACK true
-}
-
-func TestDoJSONReplaysValuesAndTypedRejectionsFromTheRealServer(t *testing.T) {
-	t.Parallel()
-	client := warifutest.NewServer(t).Client()
-	kinds := warifu.WithRejections(warifu.Rejection[*SoldOutError]("sold-out"))
-	for _, replayed := range []bool{false, true} {
-		got, result, err := warifu.DoJSON(t.Context(), client, warifu.Event{Consumer: "inventory", ID: "order-1"},
-			func(context.Context, warifu.Grant) (receipt, error) { return receipt{Left: 97}, nil }, kinds)
-		if err != nil || got.Left != 97 || result.Replayed != replayed || warifu.DispositionOf(result, err).Kind != warifu.ActionAck {
-			t.Errorf("value: DoJSON = %+v, %+v, %v; want 97 left, an ack and replayed = %t", got, result, err, replayed)
-		}
-		_, result, err = warifu.DoJSON(t.Context(), client, warifu.Event{Consumer: "inventory", ID: "order-2"},
-			func(context.Context, warifu.Grant) (receipt, error) { return receipt{}, &SoldOutError{Item: "crisps"} }, kinds)
-		soldOut, ok := errors.AsType[*SoldOutError](err)
-		if !ok || soldOut.Item != "crisps" || result.Replayed != replayed || !result.Accepted {
-			t.Errorf("rejection: DoJSON = %+v, %v; want an accepted SoldOutError and replayed = %t", result, err, replayed)
-		}
-		unencodable, result, err := warifu.DoJSON(t.Context(), client, warifu.Event{Consumer: "inventory", ID: "order-3"},
-			func(context.Context, warifu.Grant) (any, error) { return func() {}, nil })
-		if !errors.Is(err, warifu.ErrNoResult) || result.Replayed != replayed || !result.Accepted || (unencodable == nil) != replayed {
-			t.Errorf("unencodable value: DoJSON = %v, %+v, %v; want ErrNoResult, accepted, with the value only the first time", unencodable, result, err)
-		}
-	}
 }

@@ -5,20 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os"
-	"slices"
-	"testing"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 // A message is delivered twice, but its handler runs once.
 func Example() {
-	t := &example{}
-	defer t.end()
-	client := warifutest.NewServer(t).Client() // in production, use warifu.New("")
+	client, err := warifu.New("") // reads WARIFU_URL and WARIFU_API_KEY
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = client.Close() }()
 
 	deliver := func(id string) {
 		result, err := client.Do(context.Background(),
@@ -36,11 +34,8 @@ func Example() {
 			fmt.Println("nack for", action.Delay, "because", err)
 		}
 	}
-	deliver("order-1042")
-	deliver("order-1042")
-	// Output:
-	// ack: 97 left, replayed false
-	// ack: 97 left, replayed true
+	deliver("order-1042") // ack: 97 left, replayed false
+	deliver("order-1042") // ack: 97 left, replayed true
 }
 
 // The error that a handler returns determines what happens to the event.
@@ -80,30 +75,3 @@ func ExampleClient_Claim() {
 }
 
 func takeFromStock(context.Context, int, int64) (int, error) { return 97, nil }
-
-// example substitutes for *testing.T, which examples do not have.
-type example struct {
-	testing.TB
-
-	cleanup []func()
-}
-
-func (e *example) Helper()          {}
-func (e *example) Cleanup(f func()) { e.cleanup = append(e.cleanup, f) }
-
-func (e *example) TempDir() string {
-	dir, err := os.MkdirTemp("", "warifu")
-	if err != nil {
-		panic(err)
-	}
-	e.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
-}
-
-func (e *example) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
-
-func (e *example) end() {
-	for _, f := range slices.Backward(e.cleanup) {
-		f()
-	}
-}

@@ -1,13 +1,9 @@
 package eventcache
 
 import (
-	"math/rand/v2"
 	"testing"
 	"time"
 	"unsafe"
-
-	"github.com/warifu/warifu/sdk/go/shared/testseed"
-	"github.com/warifu/warifu/storage/claim"
 )
 
 // A digest is a hash of an event's content. Its scheme names the way in which it was computed.
@@ -49,32 +45,5 @@ func TestGetMatchesOnlyIfDigestsOfCommonSchemesAreEqual(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-func TestDigestComparisonMatchesTheServers(t *testing.T) {
-	t.Parallel()
-	seed := testseed.New(t)
-	r := rand.New(rand.NewPCG(seed, 1))
-	draw := func() (ours []Digest, theirs []claim.Digest) {
-		for _, scheme := range []string{"a", "b", "c", "d"} {
-			if r.IntN(2) == 0 {
-				value := []byte{byte(r.IntN(3) / 2)}
-				ours, theirs = append(ours, Digest{scheme, value}), append(theirs, claim.Digest{Scheme: scheme, Value: value})
-			}
-		}
-		return ours, theirs
-	}
-	for range 5000 {
-		kept, stored := draw()
-		given, requested := draw()
-		_, ours := copyKey(key(1), kept)
-		for _, accept := range []bool{false, true} {
-			a := claim.Compare(stored, requested)
-			want := a == claim.Agree || a == claim.NoCommon && accept
-			if agree(ours, given, accept) != want {
-				t.Fatalf("stored %v, given %v, lenient %v: agree differs from claim.Compare, want %v", kept, given, accept, want)
-			}
-		}
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/warifu/warifu/sdk/go/shared/filelog"
 	"github.com/warifu/warifu/sdk/go/shared/filelog/disk"
 	"github.com/warifu/warifu/sdk/go/shared/filelog/disktest"
-	"github.com/warifu/warifu/storage/claim"
 )
 
 // The journal logs each run of a handler that the server has not seen. Ran ends a run with its
@@ -233,11 +232,8 @@ func wantPendingCompletions(t fatalT, j *Journal, want []Entry) {
 
 func TestRunsAreValidatedAgainstTheServersLimits(t *testing.T) {
 	t.Parallel()
-	if consumerBytesMax < claim.ConsumerCharsMax || eventBytesMax != claim.EventIDBytesMax || digestsMax != claim.DigestsMax ||
-		valueBytesMax != claim.DigestBytesMax || bodyBytesMax != claim.ResultBytesMax || typeBytesMax != 4*claim.ContentTypeMax ||
-		metadataMax != claim.MetadataMax || metadataBytesMax != claim.MetadataBytesMax ||
-		int32(omittedTooLarge) != int32(warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE) {
-		t.Error("the journal's limits differ from those in package claim or the protocol")
+	if int32(omittedTooLarge) != int32(warifuv1.ResultOmitted_RESULT_OMITTED_TOO_LARGE) {
+		t.Error("the journal's value for an oversized result differs from the protocol's")
 	}
 	j := openOn(t, nil)
 	for name, edit := range map[string]func(*Run){

@@ -109,8 +109,8 @@ func TestKnownProblemsOfOtherSystemsAreCovered(t *testing.T) {
 	}
 }
 
-// root is the path from this package to the module's root.
-const root = "../../.."
+// root is the path from this package to the repository's root.
+const root = "../../../.."
 
 // mustHaveTest checks that a test such as "sdk/go.TestX" exists.
 func mustHaveTest(t *testing.T, name string) {

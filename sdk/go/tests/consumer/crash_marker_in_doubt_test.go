@@ -1,10 +1,11 @@
-package consumer
+package consumer_test
 
 import (
 	"testing"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -26,10 +27,10 @@ func TestCrashMarkerAndRecordInDoubtAreSkipped(t *testing.T) {
 	}
 	server.Clock.Advance(time.Minute)
 
-	if crashed, _, err := claimMarker(t.Context(), client, marker); err != nil || crashed {
+	if crashed, _, err := consumer.ClaimMarker(t.Context(), client, marker); err != nil || crashed {
 		t.Errorf("claimMarker = %v, %v; want no crash and no error", crashed, err)
 	}
-	if _, err := (&serviceHandler{client: client}).record(t.Context(), crashRecord, []byte("1")); !isRefused(err) {
+	if err := consumer.WriteCrashRecord(t.Context(), client, crashRecord, []byte("1")); !consumer.IsRefused(err) {
 		t.Errorf("record = %v, want a refusal", err)
 	}
 }
