@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/shared/testseed"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -104,7 +105,7 @@ type history struct {
 	t              *testing.T
 	outbox         *testOutbox
 	random         *rand.Rand
-	relays         []*Relay
+	relays         []*outbox.Relay
 	dbs            []*flakyDB
 	open           map[string]*writer // by the key that they hold
 	committed      map[string][]string
@@ -118,7 +119,7 @@ type history struct {
 
 // writer is an open transaction with events of one key.
 type writer struct {
-	events           []Event
+	events           []outbox.Event
 	commit, rollback func()
 }
 
@@ -129,7 +130,7 @@ func newHistory(t *testing.T, w *testOutbox) *history {
 		allowed: map[string]string{}, firstPublished: map[string][]string{}, seen: map[string]bool{},
 	}
 	h.random = rand.New(rand.NewPCG(testseed.New(t), 0))
-	h.relays, h.dbs = make([]*Relay, 3), make([]*flakyDB, 3)
+	h.relays, h.dbs = make([]*outbox.Relay, 3), make([]*flakyDB, 3)
 	for i := range h.relays {
 		h.start(i)
 	}
@@ -145,11 +146,11 @@ func (h *history) start(i int) {
 		}
 		return h.oneIn(25), h.oneIn(25), h.oneIn(40) // fail before the statement, fail after it, crash
 	}}
-	h.relays[i] = h.outbox.newRelay(h.t, PublisherFunc(func(ctx context.Context, got []Message) []error { return h.publish(ctx, i, got) }),
-		func(c *RelayConfig) {
+	h.relays[i] = h.outbox.newRelay(h.t, outbox.PublisherFunc(func(ctx context.Context, got []outbox.Message) []error { return h.publish(ctx, i, got) }),
+		func(c *outbox.RelayConfig) {
 			c.DB, c.AttemptsMax, c.Batch = h.outbox.wrap(h.dbs[i]), 3, 1+h.random.IntN(20)
 		})
-	h.relays[i].indexed.Store(h.oneIn(2))
+	outbox.Indexed(h.relays[i]).Store(h.oneIn(2))
 }
 
 // oneIn is true with probability 1/n.
@@ -174,9 +175,9 @@ func (h *history) step() {
 // time, so that a seed reproduces.
 func (h *history) round(ctx context.Context, relay int) {
 	r := h.relays[relay]
-	r.blocked.reset()
-	clear(r.topics.mu.failed)
-	_, _ = r.round(ctx) // failures are injected
+	outbox.ResetBlockedSlots(r)
+	outbox.ResumeTopics(r)
+	_, _ = outbox.Round(r, ctx) // failures are injected
 }
 
 func (h *history) write() {
@@ -188,7 +189,7 @@ func (h *history) write() {
 	w := &writer{commit: commit, rollback: rollback}
 	for range 1 + h.random.IntN(4) {
 		h.n++
-		w.events = append(w.events, Event{ID: fmt.Sprintf("%s%d", key, h.n), Key: key, Body: []byte(fmt.Sprint(h.n))})
+		w.events = append(w.events, outbox.Event{ID: fmt.Sprintf("%s%d", key, h.n), Key: key, Body: []byte(fmt.Sprint(h.n))})
 	}
 	_, err := h.outbox.box.Write(h.t.Context(), tx, w.events...)
 	mustSucceed(h.t, err)
@@ -221,13 +222,13 @@ func (h *history) endTransaction() {
 }
 
 // publish simulates a broker with random faults, and records what it accepts.
-func (h *history) publish(ctx context.Context, relay int, got []Message) []error {
+func (h *history) publish(ctx context.Context, relay int, got []outbox.Message) []error {
 	errs := make([]error, len(got))
 	for i, m := range got {
 		if !h.faultsOff {
 			errs[i] = h.fault(ctx, relay)
 		}
-		if errors.Is(errs[i], ErrUnavailable) || errors.Is(errs[i], errBroken) {
+		if errors.Is(errs[i], outbox.ErrUnavailable) || errors.Is(errs[i], errBroken) {
 			continue
 		}
 		if body, ok := h.allowed[m.ID]; !ok || body != string(m.Body) {
@@ -249,7 +250,7 @@ func (h *history) fault(ctx context.Context, relay int) error {
 	case 0:
 		return errBroken
 	case 1:
-		return fmt.Errorf("away: %w", ErrUnavailable)
+		return fmt.Errorf("away: %w", outbox.ErrUnavailable)
 	case 2:
 		return errAmbiguous
 	case 3:
@@ -281,7 +282,7 @@ func (h *history) finish() {
 		}
 		drain(h.t, h.relays[0])
 	}
-	if b, err := h.outbox.box.Backlog(h.t.Context(), h.outbox.pool); err != nil || b != (Backlog{}) {
+	if b, err := h.outbox.box.Backlog(h.t.Context(), h.outbox.pool); err != nil || b != (outbox.Backlog{}) {
 		h.t.Errorf("backlog = %+v, %v, want empty", b, err)
 	}
 	for key, want := range h.committed {

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -20,7 +21,7 @@ func TestNoPostgreSQLStatementScansAWholeTable(t *testing.T) {
 	conn, err := pgx.Connect(t.Context(), url)
 	mustSucceed(t, err)
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
-	ddl, err := DDL("postgres", "")
+	ddl, err := outbox.DDL("postgres", "")
 	mustSucceed(t, err)
 	exec := func(statement string) {
 		t.Helper()
@@ -35,36 +36,36 @@ func TestNoPostgreSQLStatementScansAWholeTable(t *testing.T) {
 	}
 	exec(strings.ReplaceAll(fillOutbox, "100000)", many+")"))
 	exec("ANALYZE")
-	box, err := New(Config{})
+	box, err := outbox.New(outbox.Config{})
 	mustSucceed(t, err)
-	for name, c := range map[string]struct{ text, args string }{
-		"lease":       {box.postgres.lease, "'token', 60000000, 8, 0"},
-		"lease_sweep": {box.postgres.leaseSweep, "60000000"},
-		"batch":       {box.postgres.batch, "7, 1, '{}', 13"},
-		"batch_scan":  {box.postgres.batchScan, "7, 1, '{}', 13, '{}'"},
-		"ready_keys":  {box.postgres.readyKeys, "7, 1, '{}', 13, ''"},
-		"batch_keys":  {box.postgres.batchKeys, "7, 1, '{}', 13, '{1,2}'"},
-		"oldest":      {box.postgres.oldest, ""},
-		"mark":        {box.postgres.mark, `'token', '[{"id":"1","state":1,"delay":0,"error":""}]'`},
-		"release":     {box.postgres.release, "'token'"},
-		"parked":      {box.postgres.parked, "'', 500"},
-		"requeue":     {box.postgres.requeue, "'1'"},
-		"skip":        {box.postgres.skip, "'1'"},
-		"sweep":       {box.postgres.sweep, "86400000000, '{1,2}'"},
-		"sweep_scan":  {box.postgres.sweepScan, "86400000000, 500"},
-		"lock":        {box.postgres.lock, "'{1,2}'"},
-		"sweep_keys":  {box.postgres.sweepKeys, "86400000000, '{1,2}'"},
-		"keys_scan":   {box.postgres.sweepKeysScan, "86400000000, 500"},
-		"insert":      {box.postgres.insert, `'new', 'k', 7, '', '\x00', '', '{}', NULL`},
-		"backlog":     {box.postgres.backlog, ""},
+	for name, args := range map[string]string{
+		"lease":         "'token', 60000000, 8, 0",
+		"leaseSweep":    "60000000",
+		"batch":         "7, 1, '{}', 13",
+		"batchScan":     "7, 1, '{}', 13, '{}'",
+		"readyKeys":     "7, 1, '{}', 13, ''",
+		"batchKeys":     "7, 1, '{}', 13, '{1,2}'",
+		"oldest":        "",
+		"mark":          `'token', '[{"id":"1","state":1,"delay":0,"error":""}]'`,
+		"release":       "'token'",
+		"parked":        "'', 500",
+		"requeue":       "'1'",
+		"skip":          "'1'",
+		"sweep":         "86400000000, '{1,2}'",
+		"sweepScan":     "86400000000, 500",
+		"lock":          "'{1,2}'",
+		"sweepKeys":     "86400000000, '{1,2}'",
+		"sweepKeysScan": "86400000000, 500",
+		"insert":        `'new', 'k', 7, '', '\x00', '', '{}', NULL`,
+		"backlog":       "",
 	} {
 		exec("DEALLOCATE ALL")
-		exec("PREPARE it AS " + c.text)
+		exec("PREPARE it AS " + outbox.Statement(box, sqltx.Postgres(conn), name))
 		for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 			exec("SET plan_cache_mode = " + mode)
 			q := "EXPLAIN EXECUTE it"
-			if c.args != "" {
-				q += "(" + c.args + ")"
+			if args != "" {
+				q += "(" + args + ")"
 			}
 			rows, err := conn.Query(t.Context(), q, pgx.QueryExecModeSimpleProtocol)
 			mustSucceed(t, err)
@@ -81,16 +82,22 @@ func TestNoPostgreSQLStatementScansAWholeTable(t *testing.T) {
 func TestSQLiteStatementsUseTheirIndexes(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	q, scan := &w.box.sqlite, regexp.MustCompile(`SCAN [ohp]\b|MATERIALIZE walk`)
-	for statement, want := range map[string]string{
-		q.lease: "box_waiting (slot=?)", q.batch: "box_waiting (slot=?)", q.batchScan: "box_order (order_key=? AND state<?)",
-		q.readyKeys: "box_heads (slot=? AND order_key>?)", q.batchKeys: "box_heads (slot=? AND order_key=?)", q.mark: "(id=?)", q.oldest: "(id=?)",
+	scan := regexp.MustCompile(`SCAN [ohp]\b|MATERIALIZE walk`)
+	for name, want := range map[string]string{
+		"lease": "box_waiting (slot=?)", "batch": "box_waiting (slot=?)", "batchScan": "box_order (order_key=? AND state<?)",
+		"readyKeys": "box_heads (slot=? AND order_key>?)", "batchKeys": "box_heads (slot=? AND order_key=?)", "mark": "(id=?)", "oldest": "(id=?)",
 	} {
+		statement := outbox.Statement(w.box, w.pool, name)
+		rows, err := w.pool.Query(t.Context(), "EXPLAIN QUERY PLAN "+statement, 1, 1, 1, 1, 1)
+		mustSucceed(t, err)
 		var steps []string
-		mustSucceed(t, w.newRelay(t, &fakeBroker{}).queryRows(t.Context(), func(row sqltx.Rows) error {
-			steps = append(steps, "")
-			return row.Scan(new(int), new(int), new(int), &steps[len(steps)-1])
-		}, "EXPLAIN QUERY PLAN "+statement, 1, 1, 1, 1, 1))
+		for rows.Next() {
+			var step string
+			mustSucceed(t, rows.Scan(new(int), new(int), new(int), &step))
+			steps = append(steps, step)
+		}
+		rows.Close()
+		mustSucceed(t, rows.Err())
 		if plan := strings.Join(steps, "\n"); scan.MatchString(plan) || !strings.Contains(plan, want) {
 			t.Errorf("%s\nplan:\n%s\nwant no scan, and a search by %s", statement, plan, want)
 		}

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 	"uuid"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -18,7 +19,7 @@ func TestRejectedMessageIsRetriedAndBlocksOnlyItsKey(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a1", Key: "a"}, Event{ID: "a2", Key: "a"}, Event{ID: "b1", Key: "b"})
+		w.write(t, outbox.Event{ID: "a1", Key: "a"}, outbox.Event{ID: "a2", Key: "a"}, outbox.Event{ID: "b1", Key: "b"})
 		var s fakeBroker
 		s.fail("a1", errBroken)
 		r := w.newRelay(t, &s)
@@ -34,7 +35,7 @@ func TestRejectedMessageIsRetriedAndBlocksOnlyItsKey(t *testing.T) {
 		if s.mu.got[1].Attempt != 2 || s.mu.got[2].Attempt != 1 {
 			t.Errorf("published %+v, want a1 on attempt 2 and a2 on attempt 1", s.mu.got)
 		}
-		if got := r.Stats(); got != (Stats{Sent: 3, Refused: 1}) {
+		if got := r.Stats(); got != (outbox.Stats{Sent: 3, Refused: 1}) {
 			t.Errorf("stats = %+v, want 3 sent and 1 refused", got)
 		}
 	})
@@ -46,15 +47,15 @@ func TestParkedEventCanBeListedRequeuedOrSkipped(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
-		parking Parking
-		unpark  func(*Outbox, *testOutbox) error
+		parking outbox.Parking
+		unpark  func(*outbox.Outbox, *testOutbox) error
 		before  []string
 		after   []string
 	}{
-		{"key waits, requeued", KeyWaits, requeue, nil, []string{"p", "q"}},
-		{"key waits, skipped", KeyWaits, skip, nil, []string{"q"}},
-		{"key continues, requeued", KeyGoesOn, requeue, []string{"q"}, []string{"q", "p"}},
-		{"key continues, skipped", KeyGoesOn, skip, []string{"q"}, []string{"q"}},
+		{"key waits, requeued", outbox.KeyWaits, requeue, nil, []string{"p", "q"}},
+		{"key waits, skipped", outbox.KeyWaits, skip, nil, []string{"q"}},
+		{"key continues, requeued", outbox.KeyGoesOn, requeue, []string{"q"}, []string{"q", "p"}},
+		{"key continues, skipped", outbox.KeyGoesOn, skip, []string{"q"}, []string{"q"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -66,15 +67,17 @@ func TestParkedEventCanBeListedRequeuedOrSkipped(t *testing.T) {
 	}
 }
 
-func requeue(o *Outbox, w *testOutbox) error { return o.Requeue(context.Background(), w.pool, "p") }
-func skip(o *Outbox, w *testOutbox) error    { return o.Skip(context.Background(), w.pool, "p") }
+func requeue(o *outbox.Outbox, w *testOutbox) error {
+	return o.Requeue(context.Background(), w.pool, "p")
+}
+func skip(o *outbox.Outbox, w *testOutbox) error { return o.Skip(context.Background(), w.pool, "p") }
 
-func parkAndUnpark(t *testing.T, w *testOutbox, parking Parking, unpark func(*Outbox, *testOutbox) error, before, after []string) {
+func parkAndUnpark(t *testing.T, w *testOutbox, parking outbox.Parking, unpark func(*outbox.Outbox, *testOutbox) error, before, after []string) {
 	t.Helper()
-	w.write(t, Event{ID: "p", Key: "k", Topic: "to"}, Event{ID: "q", Key: "k"})
+	w.write(t, outbox.Event{ID: "p", Key: "k", Topic: "to"}, outbox.Event{ID: "q", Key: "k"})
 	var s fakeBroker
 	s.fail("p", errBroken)
-	r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax, c.Parking = 3, parking })
+	r := w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.AttemptsMax, c.Parking = 3, parking })
 	for range 4 {
 		drain(t, r)
 		w.advance(t, time.Minute)
@@ -85,7 +88,7 @@ func parkAndUnpark(t *testing.T, w *testOutbox, parking Parking, unpark func(*Ou
 	}
 	list, err := w.box.Parked(t.Context(), w.pool, "", 10)
 	// The clock starts at 1 s, and the third attempt comes two minutes later.
-	want := ParkedEvent{ID: "p", Key: "k", Topic: "to", Attempts: 3, Error: "broken", Time: fromMicros(1_000_000), ParkedAt: fromMicros(121_000_000)}
+	want := outbox.ParkedEvent{ID: "p", Key: "k", Topic: "to", Attempts: 3, Error: "broken", Time: time.UnixMicro(1_000_000).UTC(), ParkedAt: time.UnixMicro(121_000_000).UTC()}
 	if err != nil || len(list) != 1 || list[0] != want {
 		t.Errorf("Parked() = %+v, %v, want %+v", list, err, want)
 	}
@@ -98,7 +101,7 @@ func parkAndUnpark(t *testing.T, w *testOutbox, parking Parking, unpark func(*Ou
 	}
 	s.fail("p", nil)
 	mustSucceed(t, unpark(w.box, w))
-	if err := unpark(w.box, w); !errors.Is(err, ErrNotParked) {
+	if err := unpark(w.box, w); !errors.Is(err, outbox.ErrNotParked) {
 		t.Errorf("unparking twice = %v, want ErrNotParked", err)
 	}
 	drain(t, r)
@@ -109,20 +112,20 @@ func TestUnavailableBrokerUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a", Key: "k"}, Event{ID: "b", Key: "k"})
+		w.write(t, outbox.Event{ID: "a", Key: "k"}, outbox.Event{ID: "b", Key: "k"})
 		var s fakeBroker
-		s.fail("a", fmt.Errorf("dial: %w", ErrUnavailable))
-		r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 1 })
+		s.fail("a", fmt.Errorf("dial: %w", outbox.ErrUnavailable))
+		r := w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.AttemptsMax = 1 })
 		for range 3 {
-			if _, err := r.round(t.Context()); !errors.Is(err, ErrUnavailable) {
+			if _, err := outbox.Round(r, t.Context()); !errors.Is(err, outbox.ErrUnavailable) {
 				t.Fatalf("round = %v, want ErrUnavailable", err)
 			}
-			clear(r.topics.mu.failed)
+			outbox.ResumeTopics(r)
 		}
 		s.fail("a", nil)
 		drain(t, r)
 		s.wantPublished(t, "a", "b")
-		if s.mu.got[0].Attempt != 1 || r.Stats() != (Stats{Sent: 2}) {
+		if s.mu.got[0].Attempt != 1 || r.Stats() != (outbox.Stats{Sent: 2}) {
 			t.Errorf("published %+v with stats %+v, want 2 sent on their first attempt", s.mu.got, r.Stats())
 		}
 	})
@@ -132,9 +135,9 @@ func TestPoisonMessageIsParkedOnItsFirstAttempt(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a"}, Event{ID: "b"})
+		w.write(t, outbox.Event{ID: "a"}, outbox.Event{ID: "b"})
 		var s fakeBroker
-		s.fail("a", ErrPoison)
+		s.fail("a", outbox.ErrPoison)
 		drain(t, w.newRelay(t, &s))
 		if list, err := w.box.Parked(t.Context(), w.pool, "", 10); err != nil || len(list) != 1 || list[0].Attempts != 1 {
 			t.Errorf("Parked() = %+v, %v, want one event with 1 attempt", list, err)
@@ -149,29 +152,29 @@ func TestSlotLeaseIsExclusiveUntilItExpires(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a", Key: "k"})
+		w.write(t, outbox.Event{ID: "a", Key: "k"})
 		other := w.newRelay(t, &fakeBroker{})
 		token := uuid.New().String()
-		paused := w.newRelay(t, PublisherFunc(func(ctx context.Context, _ []Message) []error {
-			if leased, err := other.lease(ctx, token); err != nil || len(leased) != 0 {
+		paused := w.newRelay(t, outbox.PublisherFunc(func(ctx context.Context, _ []outbox.Message) []error {
+			if leased, err := outbox.Lease(other, ctx, token); err != nil || len(leased) != 0 {
 				t.Errorf("another relay leased %v, %v during the lease, want nothing", leased, err)
 			}
 			w.advance(t, time.Minute)
-			if leased, err := other.lease(ctx, token); err != nil || len(leased) != 1 {
+			if leased, err := outbox.Lease(other, ctx, token); err != nil || len(leased) != 1 {
 				t.Errorf("another relay leased %v, %v after the expiry, want one slot", leased, err)
 			}
 			return nil
 		}))
-		_, err := paused.round(t.Context())
+		_, err := outbox.Round(paused, t.Context())
 		mustSucceed(t, err)
-		if got := paused.Stats(); got != (Stats{Lost: 1}) {
+		if got := paused.Stats(); got != (outbox.Stats{Lost: 1}) {
 			t.Errorf("first relay's stats = %+v, want 1 lost", got)
 		}
 		if b, err := w.box.Backlog(t.Context(), w.pool); err != nil || b.Waiting != 1 {
 			t.Errorf("backlog = %+v, %v, want 1 waiting", b, err)
 		}
-		mustSucceed(t, other.recordResults(t.Context(), token, nil, []publishResult{{ID: "a", State: stateSent}}))
-		if got := other.Stats(); got != (Stats{Sent: 1}) {
+		mustSucceed(t, outbox.RecordResults(other, t.Context(), token, nil, []outbox.PublishResult{{ID: "a", State: stateSent}}))
+		if got := other.Stats(); got != (outbox.Stats{Sent: 1}) {
 			t.Errorf("second relay's stats = %+v, want 1 sent", got)
 		}
 	})
@@ -181,14 +184,14 @@ func TestExpiredLeaseLosesItsResultsWithoutATakeover(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a"})
-		r := w.newRelay(t, PublisherFunc(func(context.Context, []Message) []error {
+		w.write(t, outbox.Event{ID: "a"})
+		r := w.newRelay(t, outbox.PublisherFunc(func(context.Context, []outbox.Message) []error {
 			w.advance(t, time.Minute)
 			return nil
 		}))
-		_, err := r.round(t.Context())
+		_, err := outbox.Round(r, t.Context())
 		mustSucceed(t, err)
-		if got := r.Stats(); got != (Stats{Lost: 1}) {
+		if got := r.Stats(); got != (outbox.Stats{Lost: 1}) {
 			t.Errorf("stats = %+v, want 1 lost", got)
 		}
 	})
@@ -198,22 +201,23 @@ func TestExpiredLeaseLosesItsResultsWithoutATakeover(t *testing.T) {
 func TestWaveStartsOnlyIfTheLeaseCoversItsTimeout(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	w.write(t, Event{ID: "a", Key: "k"}, Event{ID: "b", Key: "k"}, Event{ID: "c", Key: "k"})
+	w.write(t, outbox.Event{ID: "a", Key: "k"}, outbox.Event{ID: "b", Key: "k"}, outbox.Event{ID: "c", Key: "k"})
+	const publishTimeout = 10 * time.Second // the default
 	calls := 0
-	r := w.newRelay(t, PublisherFunc(func(_ context.Context, got []Message) []error {
+	r := w.newRelay(t, outbox.PublisherFunc(func(_ context.Context, got []outbox.Message) []error {
 		if calls++; len(got) != 1 {
 			t.Errorf("publisher got %v, want one message", got)
 		}
 		return nil
 	}))
-	batch, err := r.readSlot(t.Context(), (&Event{Key: "k"}).slot(), 10, batchBytesMax)
+	batch, err := outbox.ReadSlot(r, t.Context(), outbox.Slot(&outbox.Event{Key: "k"}), 10, 8<<20)
 	mustSucceed(t, err)
 	for _, c := range []struct {
 		left  time.Duration
 		calls int
-	}{{0, 0}, {r.cfg.PublishTimeout - time.Second, 0}, {time.Hour, 3}} {
+	}{{0, 0}, {publishTimeout - time.Second, 0}, {time.Hour, 3}} {
 		calls = 0
-		marks, err := r.publishBatch(t.Context(), batch, time.Now().Add(c.left))
+		marks, err := outbox.PublishBatch(r, t.Context(), batch, time.Now().Add(c.left))
 		if err != nil || calls != c.calls || len(marks) != c.calls {
 			t.Errorf("%v of lease left: %d calls, results %v, %v; want %d of each", c.left, calls, marks, err, c.calls)
 		}
@@ -224,26 +228,26 @@ func TestWaveStartsOnlyIfTheLeaseCoversItsTimeout(t *testing.T) {
 func TestBatchIsLimitedByCountAndBytes(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	var many []Event
+	var many []outbox.Event
 	for i := range 40 {
-		many = append(many, Event{ID: fmt.Sprint(i), Key: "full"})
+		many = append(many, outbox.Event{ID: fmt.Sprint(i), Key: "full"})
 	}
 	w.write(t, many...)
-	w.write(t, Event{ID: "alone", Key: "another"})
+	w.write(t, outbox.Event{ID: "alone", Key: "another"})
 	var s fakeBroker
-	r := w.newRelay(t, &s, func(c *RelayConfig) { c.Batch = 10 })
-	_, err := r.round(t.Context())
+	r := w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.Batch = 10 })
+	_, err := outbox.Round(r, t.Context())
 	mustSucceed(t, err)
 	if got := s.ids(); len(got) != 6 || indexOf(got, "alone") < 0 {
 		t.Errorf("published %v, want 5 of the full key and alone", got)
 	}
 	batch := func() int {
-		all, err := r.readSlot(t.Context(), (&Event{Key: "big"}).slot(), 10, 5) // at most 10 events and 5 bytes; the last event may exceed the bytes
+		all, err := outbox.ReadSlot(r, t.Context(), outbox.Slot(&outbox.Event{Key: "big"}), 10, 5) // at most 10 events and 5 bytes; the last event may exceed the bytes
 		mustSucceed(t, err)
 		return len(all)
 	}
 	for range 4 {
-		w.write(t, Event{Key: "big", Body: []byte("123")})
+		w.write(t, outbox.Event{Key: "big", Body: []byte("123")})
 	}
 	if got := batch(); got != 2 {
 		t.Errorf("read %d events of 3 bytes with a limit of 5, want 2", got)
@@ -255,25 +259,25 @@ func TestSweepDeletesSentAndSkippedEventsAfterRetention(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "sent", Key: "s"}, Event{ID: "parked", Key: "p"}, Event{ID: "skipped", Key: "k"}, Event{ID: "keyless"})
+		w.write(t, outbox.Event{ID: "sent", Key: "s"}, outbox.Event{ID: "parked", Key: "p"}, outbox.Event{ID: "skipped", Key: "k"}, outbox.Event{ID: "keyless"})
 		var s fakeBroker
-		s.fail("parked", ErrPoison)
-		s.fail("skipped", ErrPoison)
+		s.fail("parked", outbox.ErrPoison)
+		s.fail("skipped", outbox.ErrPoison)
 		r := w.newRelay(t, &s)
 		drain(t, r)
 		mustSucceed(t, w.box.Skip(t.Context(), w.pool, "skipped"))
 		w.advance(t, 24*time.Hour-time.Second)
-		mustSucceed(t, r.sweepOnce(t.Context()))
+		mustSucceed(t, outbox.SweepOnce(r, t.Context()))
 		if got := r.Stats().Swept; got != 0 {
 			t.Errorf("%d swept before the retention ended, want 0", got)
 		}
 		w.advance(t, time.Second)
-		mustSucceed(t, r.sweepOnce(t.Context()))
+		mustSucceed(t, outbox.SweepOnce(r, t.Context()))
 		if got := r.Stats().Swept; got != 0 {
 			t.Errorf("%d swept by a second sweep within the interval, want 0", got)
 		}
 		w.advance(t, time.Minute)
-		mustSucceed(t, r.sweepOnce(t.Context()))
+		mustSucceed(t, outbox.SweepOnce(r, t.Context()))
 		if got := r.Stats().Swept; got != 3+2 {
 			t.Errorf("%d swept, want 3 events and 2 keys", got)
 		}
@@ -290,11 +294,11 @@ func TestSweepSkipsAKeyThatAWriterHasLocked(t *testing.T) {
 	w := openPgx(t)
 	var s fakeBroker
 	r := w.newRelay(t, &s)
-	w.write(t, Event{ID: "old", Key: "k"})
+	w.write(t, outbox.Event{ID: "old", Key: "k"})
 	drain(t, r)
 	w.advance(t, 48*time.Hour)
 	tx, commit, _ := w.begin(t)
-	_, err := w.box.Write(t.Context(), tx, Event{ID: "new", Key: "k"})
+	_, err := w.box.Write(t.Context(), tx, outbox.Event{ID: "new", Key: "k"})
 	mustSucceed(t, err)
 	if n, err := w.box.Sweep(t.Context(), w.pool, time.Hour, 10); err != nil || n != 1 {
 		t.Errorf("swept %d, %v, want only the old event", n, err)
@@ -308,17 +312,17 @@ func TestRunPublishesOnWakeAndRecordsResultsAtShutdown(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		published, finish := make(chan Message), make(chan bool)
-		r := w.newRelay(t, PublisherFunc(func(_ context.Context, got []Message) []error {
+		published, finish := make(chan outbox.Message), make(chan bool)
+		r := w.newRelay(t, outbox.PublisherFunc(func(_ context.Context, got []outbox.Message) []error {
 			published <- got[0]
 			<-finish
 			return nil
-		}), func(c *RelayConfig) { c.Poll = 30 * time.Second })
+		}), func(c *outbox.RelayConfig) { c.Poll = 30 * time.Second })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		done := make(chan error, 1)
 		go func() { done <- r.Run(ctx) }()
-		w.write(t, Event{ID: "a"})
+		w.write(t, outbox.Event{ID: "a"})
 		r.Wake()
 		if m := <-published; m.ID != "a" {
 			t.Errorf("published %+v, want a", m)
@@ -326,7 +330,7 @@ func TestRunPublishesOnWakeAndRecordsResultsAtShutdown(t *testing.T) {
 		cancel()
 		finish <- true
 		mustSucceed(t, <-done)
-		if got := r.Stats(); got != (Stats{Sent: 1}) {
+		if got := r.Stats(); got != (outbox.Stats{Sent: 1}) {
 			t.Errorf("stats = %+v, want 1 sent", got)
 		}
 	})
@@ -335,18 +339,18 @@ func TestRunPublishesOnWakeAndRecordsResultsAtShutdown(t *testing.T) {
 func TestPublishCanceledByShutdownUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	w.write(t, Event{ID: "a"})
+	w.write(t, outbox.Event{ID: "a"})
 	ctx, cancel := context.WithCancel(t.Context())
-	r := w.newRelay(t, PublisherFunc(func(ctx context.Context, _ []Message) []error {
+	r := w.newRelay(t, outbox.PublisherFunc(func(ctx context.Context, _ []outbox.Message) []error {
 		cancel()
 		<-ctx.Done()
 		return []error{ctx.Err()}
 	}))
 	mustSucceed(t, r.Run(ctx))
-	if got := r.Stats(); got != (Stats{}) {
+	if got := r.Stats(); got != (outbox.Stats{}) {
 		t.Errorf("stats = %+v, want all zero", got)
 	}
-	if leased, err := r.lease(t.Context(), "next"); err != nil || len(leased) != 1 {
+	if leased, err := outbox.Lease(r, t.Context(), "next"); err != nil || len(leased) != 1 {
 		t.Errorf("lease after shutdown = %v, %v, want the released slot", leased, err)
 	}
 }
@@ -354,14 +358,14 @@ func TestPublishCanceledByShutdownUsesNoAttempt(t *testing.T) {
 func TestRunContinuesAfterDatabaseErrors(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	w.write(t, Event{ID: "a"})
+	w.write(t, outbox.Event{ID: "a"})
 	ctx, cancel := context.WithCancel(t.Context())
 	db := &flakyDB{DB: w.db, scripted: []bool{true, true}} // the first two statements fail
-	r := w.newRelay(t, PublisherFunc(func(context.Context, []Message) []error { cancel(); return nil }), func(c *RelayConfig) {
+	r := w.newRelay(t, outbox.PublisherFunc(func(context.Context, []outbox.Message) []error { cancel(); return nil }), func(c *outbox.RelayConfig) {
 		c.DB, c.Poll = sqltx.SQLite(db), time.Millisecond
 	})
 	mustSucceed(t, r.Run(ctx))
-	if got := r.Stats(); got != (Stats{Sent: 1, Failures: 2}) {
+	if got := r.Stats(); got != (outbox.Stats{Sent: 1, Failures: 2}) {
 		t.Errorf("stats = %+v, want 1 sent and 2 failures", got)
 	}
 }

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 	_ "modernc.org/sqlite"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -34,7 +35,7 @@ func mustSucceed(t testing.TB, err error) {
 // testOutbox is an outbox in a database whose clock only the test moves. The clock
 // starts one second after the epoch.
 type testOutbox struct {
-	box   *Outbox
+	box   *outbox.Outbox
 	pool  sqltx.Tx
 	begin func(t testing.TB) (tx sqltx.Tx, commit, rollback func())
 	wrap  func(sqltx.SQL) sqltx.Tx // wraps a connection in the database's dialect
@@ -42,6 +43,13 @@ type testOutbox struct {
 }
 
 const clockTable = "(SELECT at FROM test_clock)"
+
+// The values of the outbox table's state column.
+const (
+	stateWaiting = 0
+	stateSent    = 1
+	stateParked  = 2
+)
 
 // forEachBackend runs a subtest on each database and driver.
 func forEachBackend(t *testing.T, test func(t *testing.T, w *testOutbox)) {
@@ -105,12 +113,12 @@ func openPgx(t testing.TB) *testOutbox {
 
 func (w *testOutbox) create(t testing.TB) {
 	t.Helper()
-	ddl, err := DDL(w.pool.Dialect().String(), "box")
+	ddl, err := outbox.DDL(w.pool.Dialect().String(), "box")
 	mustSucceed(t, err)
 	for _, s := range []string{ddl, ddl, "CREATE TABLE test_clock (at INT8)", "INSERT INTO test_clock VALUES (1000000)"} { // the DDL must be idempotent
 		w.exec(t, s)
 	}
-	w.box = newWithClocks("box", clockTable, clockTable)
+	w.box = outbox.NewWithClocks("box", clockTable, clockTable)
 }
 
 func (w *testOutbox) exec(t testing.TB, statement string, args ...any) {
@@ -126,7 +134,7 @@ func (w *testOutbox) advance(t testing.TB, d time.Duration) {
 }
 
 // write commits events.
-func (w *testOutbox) write(t testing.TB, events ...Event) {
+func (w *testOutbox) write(t testing.TB, events ...outbox.Event) {
 	t.Helper()
 	tx, commit, _ := w.begin(t)
 	_, err := w.box.Write(t.Context(), tx, events...)
@@ -134,32 +142,32 @@ func (w *testOutbox) write(t testing.TB, events ...Event) {
 	commit()
 }
 
-func (w *testOutbox) newRelay(t testing.TB, p Publisher, change ...func(*RelayConfig)) *Relay {
+func (w *testOutbox) newRelay(t testing.TB, p outbox.Publisher, change ...func(*outbox.RelayConfig)) *outbox.Relay {
 	t.Helper()
-	cfg := RelayConfig{Outbox: w.box, DB: w.pool, Publisher: p, Logger: slog.New(slog.DiscardHandler)}
+	cfg := outbox.RelayConfig{Outbox: w.box, DB: w.pool, Publisher: p, Logger: slog.New(slog.DiscardHandler)}
 	for _, c := range change {
 		c(&cfg)
 	}
-	r, err := NewRelay(cfg)
+	r, err := outbox.NewRelay(cfg)
 	mustSucceed(t, err)
-	r.checkIndex(t.Context())
+	outbox.CheckIndex(r, t.Context())
 	return r
 }
 
 // drain runs rounds until the relay is idle, or has found every slot (partition of the
 // keys) blocked.
-func drain(t testing.TB, r *Relay) {
+func drain(t testing.TB, r *outbox.Relay) {
 	t.Helper()
-	r.blocked.reset()
-	for futile := 0; futile < slots/slotsPerRound; {
-		outcome, err := r.round(t.Context())
+	outbox.ResetBlockedSlots(r)
+	for futile := 0; futile < outbox.RoundsPerPass; {
+		outcome, err := outbox.Round(r, t.Context())
 		mustSucceed(t, err)
 		switch outcome {
-		case roundIdle:
+		case outbox.RoundIdle:
 			return
-		case roundBlocked:
+		case outbox.RoundBlocked:
 			futile++
-		case roundProgressed:
+		case outbox.RoundProgressed:
 			futile = 0
 		}
 	}
@@ -169,12 +177,12 @@ func drain(t testing.TB, r *Relay) {
 type fakeBroker struct {
 	mu struct {
 		sync.Mutex
-		got  []Message
+		got  []outbox.Message
 		fail map[string]error // by ID
 	}
 }
 
-func (s *fakeBroker) Publish(_ context.Context, messages []Message) []error {
+func (s *fakeBroker) Publish(_ context.Context, messages []outbox.Message) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	errs := make([]error, len(messages))

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -24,14 +25,14 @@ func TestRelayReadsAtReadCommitted(t *testing.T) {
 	db := stdlib.OpenDBFromPool(pool)
 	t.Cleanup(func() { _ = db.Close() })
 	// Every statement reads the clock, which divides by zero at any other level.
-	strict := newWithClocks("box", "(SELECT at / (current_setting('transaction_isolation') = 'read committed')::INT FROM test_clock)", "")
+	strict := outbox.NewWithClocks("box", "(SELECT at / (current_setting('transaction_isolation') = 'read committed')::INT FROM test_clock)", "")
 	for name, over := range map[string]sqltx.Tx{"pgx": sqltx.Postgres(pool), "database/sql": sqltx.PostgresSQL(db)} {
-		w.write(t, Event{ID: name, Key: "k"})
+		w.write(t, outbox.Event{ID: name, Key: "k"})
 		if b, err := strict.Backlog(t.Context(), over); err != nil || b.Waiting != 1 {
 			t.Errorf("%s: backlog = %+v, %v, want 1 waiting", name, b, err)
 		}
 		var s fakeBroker
-		drain(t, w.newRelay(t, &s, func(c *RelayConfig) { c.Outbox, c.DB = strict, over }))
+		drain(t, w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.Outbox, c.DB = strict, over }))
 		s.wantPublished(t, name)
 	}
 }
@@ -42,7 +43,7 @@ func TestSweepHandlesKeysWithArraySyntaxCharacters(t *testing.T) {
 		t.Helper()
 		names := []string{"NULL", `a"b`, `c\`, "{d,e}", " é '"}
 		for _, name := range names {
-			w.write(t, Event{ID: name, Key: name})
+			w.write(t, outbox.Event{ID: name, Key: name})
 		}
 		drain(t, w.newRelay(t, &fakeBroker{}))
 		w.advance(t, time.Hour)

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -14,16 +15,16 @@ func TestOnlyCommittedEventsArePublishedUnchanged(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		full := Event{
+		full := outbox.Event{
 			ID: "e-1", Key: "k", Topic: "orders", Body: []byte{0, 1, 255}, ContentType: "application/x",
 			Headers: map[string]string{"a": "ü", "b": "\x00"}, Time: time.UnixMicro(1_700_000_000_123_456).UTC(),
 		}
 		tx, _, rollback := w.begin(t)
-		_, err := w.box.Write(t.Context(), tx, Event{ID: "never", Key: "k"}, full)
+		_, err := w.box.Write(t.Context(), tx, outbox.Event{ID: "never", Key: "k"}, full)
 		mustSucceed(t, err)
 		rollback()
 		tx, commit, _ := w.begin(t)
-		ids, err := w.box.Write(t.Context(), tx, full, Event{})
+		ids, err := w.box.Write(t.Context(), tx, full, outbox.Event{})
 		mustSucceed(t, err)
 		commit()
 		var s fakeBroker
@@ -33,7 +34,7 @@ func TestOnlyCommittedEventsArePublishedUnchanged(t *testing.T) {
 			t.Fatalf("published %v with IDs %q, want 2 events: e-1 and a generated UUID", s.mu.got, ids)
 		}
 		for _, m := range s.mu.got {
-			want := Event{ID: ids[1], Time: time.UnixMicro(1_000_000).UTC()} // the test clock starts at 1 s
+			want := outbox.Event{ID: ids[1], Time: time.UnixMicro(1_000_000).UTC()} // the test clock starts at 1 s
 			if m.Key != "" {
 				want = full
 			}
@@ -41,7 +42,7 @@ func TestOnlyCommittedEventsArePublishedUnchanged(t *testing.T) {
 				t.Errorf("published %+v, want %+v on attempt 1, with a position no lower than the clock", m, want)
 			}
 		}
-		if got := r.Stats(); got != (Stats{Sent: 2}) {
+		if got := r.Stats(); got != (outbox.Stats{Sent: 2}) {
 			t.Errorf("stats = %+v, want 2 sent", got)
 		}
 	})
@@ -51,12 +52,12 @@ func TestDuplicateIDIsRejectedWithoutAbortingTheTransaction(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a", Body: []byte("first")})
+		w.write(t, outbox.Event{ID: "a", Body: []byte("first")})
 		tx, commit, _ := w.begin(t)
-		if _, err := w.box.Write(t.Context(), tx, Event{ID: "a", Key: "k"}); !errors.Is(err, ErrExists) {
+		if _, err := w.box.Write(t.Context(), tx, outbox.Event{ID: "a", Key: "k"}); !errors.Is(err, outbox.ErrExists) {
 			t.Fatalf("Write = %v, want ErrExists", err)
 		}
-		_, err := w.box.Write(t.Context(), tx, Event{ID: "b"})
+		_, err := w.box.Write(t.Context(), tx, outbox.Event{ID: "b"})
 		mustSucceed(t, err)
 		commit()
 		var s fakeBroker
@@ -73,55 +74,25 @@ func TestWriteRequiresATransactionAndRelayRejectsOne(t *testing.T) {
 		conn, err := w.db.Conn(t.Context())
 		mustSucceed(t, err)
 		for _, tx := range []sqltx.Tx{w.pool, w.wrap(conn)} {
-			if _, err := w.box.Write(t.Context(), tx, Event{}); !errors.Is(err, ErrNoTransaction) {
+			if _, err := w.box.Write(t.Context(), tx, outbox.Event{}); !errors.Is(err, outbox.ErrNoTransaction) {
 				t.Errorf("Write outside a transaction = %v, want ErrNoTransaction", err)
 			}
 		}
 		_, err = conn.ExecContext(t.Context(), "BEGIN")
 		mustSucceed(t, err)
-		_, err = w.box.Write(t.Context(), w.wrap(conn), Event{})
+		_, err = w.box.Write(t.Context(), w.wrap(conn), outbox.Event{})
 		mustSucceed(t, err)
 		_, err = conn.ExecContext(t.Context(), "ROLLBACK")
 		mustSucceed(t, err)
 		mustSucceed(t, conn.Close())
-		if _, err := w.box.Write(t.Context(), sqltx.Tx{}, Event{}); !errors.Is(err, sqltx.ErrNoDatabase) {
+		if _, err := w.box.Write(t.Context(), sqltx.Tx{}, outbox.Event{}); !errors.Is(err, sqltx.ErrNoDatabase) {
 			t.Errorf("Write with a zero Tx = %v, want ErrNoDatabase", err)
 		}
 		tx, _, rollback := w.begin(t)
-		if _, err := NewRelay(RelayConfig{Outbox: w.box, DB: tx, Publisher: &fakeBroker{}}); err == nil {
+		if _, err := outbox.NewRelay(outbox.RelayConfig{Outbox: w.box, DB: tx, Publisher: &fakeBroker{}}); err == nil {
 			t.Error("NewRelay accepted a transaction as its database")
 		}
 		rollback()
-	}
-}
-
-func TestEventFieldsAreValidatedAtTheirLimits(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		name    string
-		event   Event
-		wantErr string
-	}{
-		{name: "empty"},
-		{name: "largest", event: Event{
-			ID: strings.Repeat("i", 512), Key: strings.Repeat("k", 512), Topic: strings.Repeat("t", 255),
-			ContentType: strings.Repeat("c", 255), Body: make([]byte, 1<<20),
-		}},
-		{name: "ID", event: Event{ID: strings.Repeat("i", 513)}, wantErr: "ID"},
-		{name: "ID not UTF-8", event: Event{ID: "\xff"}, wantErr: "ID"},
-		{name: "key with NUL", event: Event{Key: "a\x00"}, wantErr: "Key"},
-		{name: "topic", event: Event{Topic: strings.Repeat("t", 256)}, wantErr: "Topic"},
-		{name: "content type", event: Event{ContentType: strings.Repeat("t", 256)}, wantErr: "ContentType"},
-		{name: "body", event: Event{Body: make([]byte, 1<<20+1)}, wantErr: "1048577 bytes"},
-		{name: "headers", event: Event{Headers: map[string]string{"": strings.Repeat("h", 8<<10)}}, wantErr: "headers"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			_, err := c.event.prepare()
-			if (err != nil) != (c.wantErr != "") || err != nil && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), c.wantErr)) {
-				t.Errorf("prepare() = %v, want error %q", err, c.wantErr)
-			}
-		})
 	}
 }
 
@@ -134,7 +105,7 @@ func TestLargestEventFitsEveryColumnAndIndex(t *testing.T) {
 			long.WriteRune(rune('!' + i*i%90))
 		}
 		name := long.String()[:512]
-		w.write(t, Event{ID: name, Key: name, Topic: name[:255], Body: make([]byte, 1<<20)})
+		w.write(t, outbox.Event{ID: name, Key: name, Topic: name[:255], Body: make([]byte, 1<<20)})
 		var s fakeBroker
 		drain(t, w.newRelay(t, &s))
 		s.wantPublished(t, name)
@@ -149,10 +120,10 @@ func TestLateCommitIsNeitherSkippedNorOvertaken(t *testing.T) {
 			t.Parallel()
 			w := open(t)
 			early, commitEarly, _ := w.begin(t)
-			_, err := w.box.Write(t.Context(), early, Event{ID: "early", Key: "a"}, Event{ID: "keyless"})
+			_, err := w.box.Write(t.Context(), early, outbox.Event{ID: "early", Key: "a"}, outbox.Event{ID: "keyless"})
 			mustSucceed(t, err)
 			w.advance(t, time.Second)
-			w.write(t, Event{ID: "late", Key: "b"})
+			w.write(t, outbox.Event{ID: "late", Key: "b"})
 			var s fakeBroker
 			r := w.newRelay(t, &s)
 			drain(t, r)
@@ -161,14 +132,14 @@ func TestLateCommitIsNeitherSkippedNorOvertaken(t *testing.T) {
 			same, _, rollback := w.begin(t)
 			_, err = same.Exec(t.Context(), "SET LOCAL lock_timeout = '20ms'")
 			mustSucceed(t, err)
-			_, err = w.box.Write(t.Context(), same, Event{ID: "same", Key: "a"})
+			_, err = w.box.Write(t.Context(), same, outbox.Event{ID: "same", Key: "a"})
 			var locked interface{ SQLState() string }
 			if !errors.As(err, &locked) || locked.SQLState() != "55P03" {
 				t.Errorf("second write of the locked key = %v, want a lock timeout", err)
 			}
 			rollback()
 			commitEarly()
-			w.write(t, Event{ID: "same", Key: "a"})
+			w.write(t, outbox.Event{ID: "same", Key: "a"})
 			drain(t, r)
 			if got := s.ids(); len(got) != 4 || indexOf(got, "early") > indexOf(got, "same") || indexOf(got, "keyless") < 0 {
 				t.Errorf("published %v, want all 4 events, with early before same", got)
@@ -192,16 +163,16 @@ func TestPositionsIncreaseAcrossClockJumpsAndSweeps(t *testing.T) {
 		t.Helper()
 		var s fakeBroker
 		r := w.newRelay(t, &s)
-		w.write(t, Event{ID: "a", Key: "k"}, Event{ID: "b", Key: "k"})
+		w.write(t, outbox.Event{ID: "a", Key: "k"}, outbox.Event{ID: "b", Key: "k"})
 		w.advance(t, -time.Hour/2)
-		w.write(t, Event{ID: "c", Key: "k"})
+		w.write(t, outbox.Event{ID: "c", Key: "k"})
 		w.advance(t, time.Hour)
 		drain(t, r)
 		w.advance(t, time.Hour)
 		if n, err := w.box.Sweep(t.Context(), w.pool, time.Minute, 10); err != nil || n != 4 {
 			t.Fatalf("swept %d, %v, want 3 events and their key", n, err)
 		}
-		w.write(t, Event{ID: "d", Key: "k"})
+		w.write(t, outbox.Event{ID: "d", Key: "k"})
 		drain(t, r)
 		s.wantPublished(t, "a", "b", "c", "d")
 		for i := 1; i < len(s.mu.got); i++ {
@@ -212,33 +183,15 @@ func TestPositionsIncreaseAcrossClockJumpsAndSweeps(t *testing.T) {
 	})
 }
 
-// The digest covers topic and body, and ignores attempt and position.
-func TestMessageForGivesAStableEventWithAContentDigest(t *testing.T) {
-	t.Parallel()
-	at := time.UnixMicro(5).UTC()
-	m := Message{Event: Event{ID: "e", Topic: "ab", Body: []byte("c"), Time: at}}
-	e := m.For("billing")
-	again := m
-	again.Attempt, again.Position = 9, 9
-	if e.Consumer != "billing" || e.ID != "e" || !e.Time.Equal(at) || !reflect.DeepEqual(again.For("billing"), e) {
-		t.Errorf("For() = %+v, want the consumer, ID and time, equal on every attempt", e)
-	}
-	for _, other := range []Event{{Topic: "a", Body: []byte("bc")}, {Topic: "ab", Body: []byte("d")}, {Topic: "ab:", Body: []byte("c")}} {
-		if o := (&Message{Event: other}).For("billing"); reflect.DeepEqual(o.Digests, e.Digests) {
-			t.Errorf("%+v has the same digest", other)
-		}
-	}
-}
-
 func TestEventTimeComesFromTheDatabaseClock(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		box, err := New(Config{Table: "box"})
+		box, err := outbox.New(outbox.Config{Table: "box"})
 		mustSucceed(t, err)
 		w.box = box
 		before := time.Now()
-		w.write(t, Event{ID: "a"})
+		w.write(t, outbox.Event{ID: "a"})
 		var s fakeBroker
 		drain(t, w.newRelay(t, &s))
 		s.wantPublished(t, "a")
@@ -248,39 +201,6 @@ func TestEventTimeComesFromTheDatabaseClock(t *testing.T) {
 	})
 }
 
-func TestInvalidConfigIsRejectedAndDDLFitsEachDialect(t *testing.T) {
-	t.Parallel()
-	for _, table := range []string{"1a", "A", "a.b.c", `a"`, "a;b", strings.Repeat("a", 56)} {
-		_, noDDL := DDL("sqlite", table)
-		_, noBox := New(Config{Table: table})
-		if noDDL == nil || noBox == nil {
-			t.Errorf("table %q is accepted", table)
-		}
-	}
-	if _, err := DDL("oracle", ""); err == nil {
-		t.Error("DDL accepted an unknown dialect")
-	}
-	_, err := NewRelay(RelayConfig{Batch: 1001, PublishTimeout: time.Hour, Poll: time.Hour, DelayMin: time.Hour, Parking: 2, AttemptsMax: -1, Retention: -1, SweepEvery: -1})
-	for _, field := range []string{"Outbox", "DB", "Publisher", "Batch", "Lease", "Poll", "DelayMin", "Parking", "AttemptsMax", "Retention", "SweepEvery"} {
-		if err == nil || !strings.Contains(err.Error(), field+" ") {
-			t.Errorf("NewRelay's error does not mention %s: %v", field, err)
-		}
-	}
-	if _, err := DDL("sqlite", "app.box"); err == nil {
-		t.Error("DDL accepted a schema name on SQLite")
-	}
-	for _, dialect := range Dialects {
-		text, err := DDL(dialect, "mine")
-		if want := map[string]int{"cockroach": 2}[dialect]; strings.Count(text, "USING HASH") != want {
-			t.Errorf("want %d hashed indexes in:\n%s", want, text)
-		}
-		statements := map[string]int{"postgres": 10, "sqlite": 10, "cockroach": 4}[dialect]
-		if err != nil || strings.Contains(text, DefaultTable) || strings.Contains(text, nowInFiles) || strings.Count(text, ";\n") != statements {
-			t.Errorf("DDL: %v, want %d statements without placeholders in:\n%s", err, statements, text)
-		}
-	}
-}
-
 func TestEventsArePublishedInOrderAfterTheClockJumpsBack(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
@@ -288,11 +208,11 @@ func TestEventsArePublishedInOrderAfterTheClockJumpsBack(t *testing.T) {
 		var s fakeBroker
 		r := w.newRelay(t, &s)
 		w.advance(t, 24*time.Hour)
-		w.write(t, Event{ID: "a", Key: "k"})
+		w.write(t, outbox.Event{ID: "a", Key: "k"})
 		drain(t, r)
-		w.write(t, Event{ID: "b", Key: "k"})
+		w.write(t, outbox.Event{ID: "b", Key: "k"})
 		w.advance(t, -24*time.Hour)
-		w.write(t, Event{ID: "c", Key: "k"})
+		w.write(t, outbox.Event{ID: "c", Key: "k"})
 		drain(t, r)
 		s.wantPublished(t, "a", "b", "c")
 	})
@@ -303,20 +223,20 @@ func TestTableInAnotherSchemaWorks(t *testing.T) {
 	w := openPgx(t)
 	const table = "outbox_other_schema.box"
 	w.exec(t, "CREATE SCHEMA outbox_other_schema")
-	ddl, err := DDL("postgres", table)
+	ddl, err := outbox.DDL("postgres", table)
 	mustSucceed(t, err)
 	w.exec(t, ddl)
 	w.exec(t, ddl)
 	w.exec(t, "DROP TABLE box, box_keys, box_leases")
-	w.box, err = New(Config{Table: table})
+	w.box, err = outbox.New(outbox.Config{Table: table})
 	mustSucceed(t, err)
-	w.write(t, Event{ID: "a", Key: "k"}, Event{ID: "b", Key: "k"})
+	w.write(t, outbox.Event{ID: "a", Key: "k"}, outbox.Event{ID: "b", Key: "k"})
 	var s fakeBroker
 	r := w.newRelay(t, &s)
 	drain(t, r)
 	s.wantPublished(t, "a", "b")
-	mustSucceed(t, r.sweepOnce(t.Context()))
-	if b, err := w.box.Backlog(t.Context(), w.pool); err != nil || b != (Backlog{}) {
+	mustSucceed(t, outbox.SweepOnce(r, t.Context()))
+	if b, err := w.box.Backlog(t.Context(), w.pool); err != nil || b != (outbox.Backlog{}) {
 		t.Errorf("backlog = %+v, %v, want empty", b, err)
 	}
 }

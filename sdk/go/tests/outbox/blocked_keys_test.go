@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"bytes"
@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/outbox"
 )
 
 // fill appends events with the IDs prefix1, prefix2 and so on, and prefix as their topic.
@@ -39,7 +41,7 @@ func forEachSchema(t *testing.T, test func(t *testing.T, w *testOutbox)) {
 
 type logs struct{ bytes.Buffer }
 
-func (l *logs) attach(c *RelayConfig) { c.Logger = slog.New(slog.NewJSONHandler(l, nil)) }
+func (l *logs) attach(c *outbox.RelayConfig) { c.Logger = slog.New(slog.NewJSONHandler(l, nil)) }
 
 // values returns an attribute of each line at a level.
 func (l *logs) values(t *testing.T, level, name string) (all []string) {
@@ -63,19 +65,19 @@ func TestBlockedKeyDelaysNoOther(t *testing.T) {
 		w.fill(t, "big", 20_001, "'big'", "63", stateWaiting)
 		var s fakeBroker
 		r := w.newRelay(t, &s)
-		for i, failure := range []error{errBroken, ErrPoison} { // big1 is retried later, then parked (set aside)
+		for i, failure := range []error{errBroken, outbox.ErrPoison} { // big1 is retried later, then parked (set aside)
 			s.fail("big1", failure)
 			w.fill(t, fmt.Sprint("keyed", i), 30, "CASE WHEN n % 2 = 0 THEN 'a' ELSE 'z' END", "63", stateWaiting)
 			w.fill(t, fmt.Sprint("keyless", i), 20, "''", "63", stateWaiting)
 			drain(t, r)
-			if got := r.Stats(); got != (Stats{Sent: uint64(50 * (i + 1)), Refused: 1, Parked: uint64(i)}) {
+			if got := r.Stats(); got != (outbox.Stats{Sent: uint64(50 * (i + 1)), Refused: 1, Parked: uint64(i)}) {
 				t.Fatalf("stats = %+v, want %d sent, 1 refused and %d parked", got, 50*(i+1), i)
 			}
 			w.advance(t, time.Minute)
 		}
 		mustSucceed(t, w.box.Skip(t.Context(), w.pool, "big1"))
-		r.blocked.reset()
-		_, err := r.round(t.Context())
+		outbox.ResetBlockedSlots(r)
+		_, err := outbox.Round(r, t.Context())
 		if mustSucceed(t, err); !slices.Equal(s.ids()[100:102], []string{"big2", "big3"}) {
 			t.Errorf("published %v, want big2 and big3 after the first 100", s.ids())
 		}
@@ -95,7 +97,7 @@ func TestOrderHoldsPastBlockedKeys(t *testing.T) {
 			w.fill(t, "e", 30, "CASE WHEN n % 6 = 0 THEN '' ELSE (n % 6) || ' \"{,' END", "0", stateWaiting)
 			w.exec(t, "UPDATE box SET due_at = 9000000 WHERE topic = 'delayed' OR id = 'e13'") // e13 blocks e19 and e25, so 27 of the 30 e events remain
 			var s fakeBroker
-			drain(t, w.newRelay(t, &s, func(c *RelayConfig) { c.Batch = batch }))
+			drain(t, w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.Batch = batch }))
 			last := map[string]int64{}
 			for _, m := range s.mu.got {
 				if m.Topic != "e" || m.Position <= last[m.Key] || m.ID == "e19" {
@@ -117,15 +119,15 @@ func TestMissingIndexWarningGivesTheStatement(t *testing.T) {
 		var log logs
 		r := w.newRelay(t, &fakeBroker{}, log.attach)
 		w.exec(t, "DROP INDEX box_heads")
-		r.checkIndex(t.Context())
-		r.checkIndex(t.Context())
+		outbox.CheckIndex(r, t.Context())
+		outbox.CheckIndex(r, t.Context())
 		statements := log.values(t, "WARN", "statement")
-		if len(statements) != 1 || r.indexed.Load() {
+		if len(statements) != 1 || outbox.Indexed(r).Load() {
 			t.Fatalf("want one warning with a statement and the index unused, got:\n%s", log.String())
 		}
 		// A concurrent build would wait for the transactions of other tests.
 		w.exec(t, strings.Replace(statements[0], " CONCURRENTLY", "", 1))
-		if r.checkIndex(t.Context()); !r.indexed.Load() {
+		if outbox.CheckIndex(r, t.Context()); !outbox.Indexed(r).Load() {
 			t.Error("the relay does not use the new index")
 		}
 	})
@@ -138,13 +140,13 @@ func TestRelayCreatesItsSlotRows(t *testing.T) {
 		t.Helper()
 		var s fakeBroker
 		r := w.newRelay(t, &s)
-		for i, which := range []string{"true", "true", fmt.Sprint("slot = ", (&Event{Key: "k"}).slot()), "slot = 64"} {
+		for i, which := range []string{"true", "true", fmt.Sprint("slot = ", outbox.Slot(&outbox.Event{Key: "k"})), "slot = 64"} {
 			w.exec(t, "DELETE FROM box_leases WHERE "+which)
-			w.write(t, Event{ID: fmt.Sprint(i), Key: "k"})
+			w.write(t, outbox.Event{ID: fmt.Sprint(i), Key: "k"})
 			drain(t, r)
 		}
 		s.wantPublished(t, "0", "1", "2", "3")
-		if leased, err := r.leaseSweep(t.Context()); err != nil || !leased {
+		if leased, err := outbox.LeaseSweep(r, t.Context()); err != nil || !leased {
 			t.Errorf("leaseSweep = %v, %v, want true", leased, err)
 		}
 	})
@@ -155,14 +157,14 @@ func TestFailingTopicDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	forEachSchema(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		for _, failure := range []error{ErrUnavailable, ErrForbidden, ErrNoTopic} {
+		for _, failure := range []error{outbox.ErrUnavailable, outbox.ErrForbidden, outbox.ErrNoTopic} {
 			w.exec(t, "DELETE FROM box")
 			w.fill(t, "bad", 300, "CASE WHEN n % 3 = 0 THEN '' ELSE 'b' || n END", "n % 2", stateWaiting)
 			w.fill(t, "follower", 1, "'b1'", "1", stateWaiting)
 			w.fill(t, "good", 100, "CASE WHEN n % 3 = 0 THEN '' ELSE 'g' || n END", "n % 2", stateWaiting)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			sent := 0
-			r := w.newRelay(t, PublisherFunc(func(_ context.Context, messages []Message) []error {
+			r := w.newRelay(t, outbox.PublisherFunc(func(_ context.Context, messages []outbox.Message) []error {
 				errs := make([]error, len(messages))
 				for i, m := range messages {
 					switch m.Topic {
@@ -190,11 +192,11 @@ func TestUnavailablePartitionUsesNoAttempt(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "a1", Key: "a"}, Event{ID: "a2", Key: "a"}, Event{ID: "b1", Key: "b"}, Event{ID: "b2", Key: "b"})
+		w.write(t, outbox.Event{ID: "a1", Key: "a"}, outbox.Event{ID: "a2", Key: "a"}, outbox.Event{ID: "b1", Key: "b"}, outbox.Event{ID: "b2", Key: "b"})
 		var s fakeBroker
-		s.fail("a1", ErrUnavailable)
-		r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 1 })
-		if _, err := r.round(t.Context()); !errors.Is(err, ErrUnavailable) {
+		s.fail("a1", outbox.ErrUnavailable)
+		r := w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.AttemptsMax = 1 })
+		if _, err := outbox.Round(r, t.Context()); !errors.Is(err, outbox.ErrUnavailable) {
 			t.Fatalf("round = %v, want ErrUnavailable", err)
 		}
 		drain(t, r)
@@ -213,34 +215,18 @@ func TestUnavailablePartitionUsesNoAttempt(t *testing.T) {
 func TestForbiddenParksOnlyWhileOthersSucceed(t *testing.T) {
 	t.Parallel()
 	w := openSQLite(t)
-	w.write(t, Event{ID: "a", Topic: "secret"})
+	w.write(t, outbox.Event{ID: "a", Topic: "secret"})
 	var s fakeBroker
-	s.fail("a", ErrForbidden)
-	r := w.newRelay(t, &s, func(c *RelayConfig) { c.AttemptsMax = 2 })
+	s.fail("a", outbox.ErrForbidden)
+	r := w.newRelay(t, &s, func(c *outbox.RelayConfig) { c.AttemptsMax = 2 })
 	for range 4 {
 		drain(t, r)
 		w.advance(t, time.Hour)
-		clear(r.topics.mu.failed)
+		outbox.ResumeTopics(r)
 	}
-	w.write(t, Event{ID: "b"})
-	if drain(t, r); r.Stats() != (Stats{Sent: 1, Refused: 4, Parked: 1}) {
+	w.write(t, outbox.Event{ID: "b"})
+	if drain(t, r); r.Stats() != (outbox.Stats{Sent: 1, Refused: 4, Parked: 1}) {
 		t.Errorf("stats = %+v, want 1 sent, 4 refused and 1 parked", r.Stats())
-	}
-}
-
-func TestSuspendedTopicsAreBoundedAndExpire(t *testing.T) {
-	t.Parallel()
-	b, now := topicBreaker{delayMin: time.Second}, time.Now()
-	for range 2 {
-		for i := range 2 * suspendedMax {
-			b.record([]Message{{Event: Event{Topic: fmt.Sprint(now, i)}}}, []error{ErrUnavailable}, now.Add(-time.Hour), now)
-		}
-		if got := b.suspended(now); len(got) != suspendedMax {
-			t.Errorf("%d topics are suspended, want %d", len(got), suspendedMax)
-		}
-		if now = now.Add(pauseMax); b.suspended(now) != nil {
-			t.Error("a suspension outlasts the longest pause")
-		}
 	}
 }
 
@@ -248,20 +234,20 @@ func TestParkedEventsAndStallsAreLogged(t *testing.T) {
 	t.Parallel()
 	forEachBackend(t, func(t *testing.T, w *testOutbox) {
 		t.Helper()
-		w.write(t, Event{ID: "p1", Key: "k"}, Event{ID: "follower", Key: "k"}, Event{ID: "p2"})
+		w.write(t, outbox.Event{ID: "p1", Key: "k"}, outbox.Event{ID: "follower", Key: "k"}, outbox.Event{ID: "p2"})
 		var s fakeBroker
 		var log logs
-		s.fail("p1", ErrPoison)
-		s.fail("p2", ErrPoison)
+		s.fail("p1", outbox.ErrPoison)
+		s.fail("p2", outbox.ErrPoison)
 		r := w.newRelay(t, &s, log.attach)
 		drain(t, r)
-		mustSucceed(t, r.reportStall(t.Context())) // too early
+		mustSucceed(t, outbox.ReportStall(r, t.Context())) // too early
 		w.advance(t, time.Minute)
-		mustSucceed(t, r.reportStall(t.Context()))
+		mustSucceed(t, outbox.ReportStall(r, t.Context()))
 		mustSucceed(t, w.box.Skip(t.Context(), w.pool, "p1"))
 		s.fail("follower", errBroken)
 		drain(t, r)
-		mustSucceed(t, r.reportStall(t.Context()))
+		mustSucceed(t, outbox.ReportStall(r, t.Context()))
 		parked := log.values(t, "ERROR", "event_id")
 		slices.Sort(parked)
 		// The lists are the parked events, the event that stalls its key, the error of the

@@ -1,4 +1,4 @@
-package outbox
+package outbox_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
@@ -17,13 +18,13 @@ func BenchmarkRelay(b *testing.B) {
 	for name, open := range map[string]func(testing.TB) *testOutbox{"pgx": openPgx, "sqlite": openSQLite} {
 		b.Run(name, func(b *testing.B) {
 			w := open(b)
-			box, err := New(Config{Table: "box"})
+			box, err := outbox.New(outbox.Config{Table: "box"})
 			mustSucceed(b, err)
 			w.box = box
-			r := w.newRelay(b, PublisherFunc(func(context.Context, []Message) []error { return nil }))
-			events := make([]Event, 0, 100)
+			r := w.newRelay(b, outbox.PublisherFunc(func(context.Context, []outbox.Message) []error { return nil }))
+			events := make([]outbox.Event, 0, 100)
 			for i := range b.N {
-				events = append(events, Event{Key: fmt.Sprint(i % 500), Body: make([]byte, 200)})
+				events = append(events, outbox.Event{Key: fmt.Sprint(i % 500), Body: make([]byte, 200)})
 				if len(events) == cap(events) || i == b.N-1 {
 					w.write(b, events...)
 					events = events[:0]
@@ -67,7 +68,7 @@ func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64
 	b.Cleanup(func() { _ = conn.Close(context.Background()) })
 	w := &testOutbox{pool: sqltx.Postgres(conn)}
 	w.create(b)
-	w.box, err = New(Config{Table: "box"})
+	w.box, err = outbox.New(outbox.Config{Table: "box"})
 	mustSucceed(b, err)
 	w.exec(b, "ALTER TABLE box SET (autovacuum_enabled = false)")
 	if statistics == "all-sent" {
@@ -105,7 +106,7 @@ func buffersPerEvent(b *testing.B, backlog, statistics string, size int) float64
 	}
 	r, before := w.newRelay(b, &fakeBroker{}), buffers()
 	for r.Stats().Sent < 4000 {
-		_, err := r.round(b.Context())
+		_, err := outbox.Round(r, b.Context())
 		mustSucceed(b, err)
 	}
 	return (buffers() - before) / float64(r.Stats().Sent)
