@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -29,20 +30,29 @@ func TestFormDigestIsStable(t *testing.T) {
 		"too many parts":  {multipart, strings.Repeat(part("a"), formFieldsMax+1) + "--x--", ""},
 		"too many fields": {urlencoded, strings.Repeat("a&", formFieldsMax) + "a", ""},
 	} {
-		got := "no claim"
-		// The backend records the digest and then reports the key as in flight, which gives a 409.
-		m := newMiddleware(t, backendFunc(func(_ context.Context, e warifu.Event, _ warifu.Handler) (warifu.Result, error) {
-			got = ""
-			for _, d := range e.Digests {
-				if d.Scheme == "http-form-sha256/v1" {
-					got = hex.EncodeToString(d.Value)
-				}
-			}
-			return warifu.Result{}, warifu.ErrInProgress
-		}), nil)
-		wantStatus(t, post(m.Wrap(createdHandler()), "/orders?q=1", c.body, withHeader("Content-Type", c.contentType)), http.StatusConflict)
-		if got != c.want {
-			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		backend := &formDigestRecorder{digest: "no claim"}
+		m, err := New(Config{Backend: backend, Consumer: "orders-api", Principal: func(*http.Request) (string, error) { return "acme", nil }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders?q=1", strings.NewReader(c.body))
+		r.Header = http.Header{headerKey: {"k1"}, "Content-Type": {c.contentType}}
+		m.Wrap(http.NotFoundHandler()).ServeHTTP(w, r)
+		if w.Code != http.StatusConflict || backend.digest != c.want {
+			t.Errorf("%s: status %d and digest %q, want 409 and %q", name, w.Code, backend.digest, c.want)
 		}
 	}
+}
+
+// formDigestRecorder records the form digest and then reports the key as in flight, which gives a 409.
+type formDigestRecorder struct{ digest string }
+
+func (b *formDigestRecorder) Do(_ context.Context, e warifu.Event, _ warifu.Handler, _ ...warifu.ClaimOption) (warifu.Result, error) {
+	b.digest = ""
+	for _, d := range e.Digests {
+		if d.Scheme == "http-form-sha256/v1" {
+			b.digest = hex.EncodeToString(d.Value)
+		}
+	}
+	return warifu.Result{}, warifu.ErrInProgress
 }

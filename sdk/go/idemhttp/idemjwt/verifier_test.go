@@ -24,7 +24,6 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/warifu/warifu/sdk/go/idemhttp"
-	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 const (
@@ -87,37 +86,6 @@ func wantResult(t *testing.T, name string, v *Verifier, token string, want error
 	t.Helper()
 	if got, err := v.Principal(bearer(token)); !errors.Is(err, want) || (got == annPrincipal) != (want == nil) {
 		t.Errorf("%s: got %q, %v; want error %v", name, got, err, want)
-	}
-}
-
-func TestRefreshedTokenIsTheSameCaller(t *testing.T) {
-	t.Parallel()
-	client, runs := warifutest.NewServer(t).Client(), 0
-	down := httptest.NewServer(http.NotFoundHandler())
-	defer down.Close()
-	v := newVerifier(Config{Secrets: [][]byte{secret}})
-	for i, step := range []struct {
-		verifier     *Verifier
-		token        string
-		status, runs int // runs counts all steps, which use the same key
-	}{
-		{v, hs256(nil), 200, 1},
-		{v, hs256(claims{"exp": 1}), 401, 1},           // expired
-		{v, hs256(claims{"jti": "refreshed"}), 200, 1}, // a new token of the same caller gets the replay
-		{v, hs256(claims{"sub": 7}), 200, 2},           // another caller
-		{v, hs256(claims{"sub": "7"}), 200, 2},         // the same caller as 7
-		{v, hs256(claims{"sub": nil}), 403, 2},         // this subject and the next two identify no caller
-		{v, hs256(claims{"sub": 7.5}), 403, 2},
-		{v, hs256(claims{"sub": int64(1 << 53)}), 403, 2},
-		{newVerifier(Config{JWKSURL: down.URL}), sign(jose.ES256, newKey(), nil), 503, 2},
-	} {
-		m := must(idemhttp.New(idemhttp.Config{Backend: client, Consumer: "orders", Principal: step.verifier.Principal}))
-		w := httptest.NewRecorder()
-		m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { runs++ })).ServeHTTP(w, bearer(step.token))
-		challenged := w.Header().Get("WWW-Authenticate") != ""
-		if w.Code != step.status || runs != step.runs || challenged != (w.Code == http.StatusUnauthorized) {
-			t.Errorf("step %d: status %d after %d runs, headers %v; want %d after %d, with a challenge only for 401", i, w.Code, runs, w.Header(), step.status, step.runs)
-		}
 	}
 }
 

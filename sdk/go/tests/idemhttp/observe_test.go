@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -49,9 +50,9 @@ func TestEnforcingMiddlewareReplaysObservedResponses(t *testing.T) {
 func TestObservingRefusesNoRequest(t *testing.T) {
 	t.Parallel()
 	c, large := observingClient(warifutest.NewServer(t)), strings.Repeat("x", 100)
-	h := newMiddleware(t, c, func(c *Config) {
-		c.RequestBytesMax, c.Previous = 10, &Previous{TrailingSlash: AppendSlash}
-		c.Fingerprint = Fingerprint{Scheme: "s", Content: func(_ *http.Request, body []byte) ([]byte, error) {
+	h := newMiddleware(t, c, func(c *idemhttp.Config) {
+		c.RequestBytesMax, c.Previous = 10, &idemhttp.Previous{TrailingSlash: idemhttp.AppendSlash}
+		c.Fingerprint = idemhttp.Fingerprint{Scheme: "s", Content: func(_ *http.Request, body []byte) ([]byte, error) {
 			if string(body) == "panics" {
 				panic("no content")
 			}

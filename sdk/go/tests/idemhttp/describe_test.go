@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -17,8 +18,8 @@ import (
 func TestRequestInDoubtIsTraceableByEventIDWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	var logs strings.Builder
-	m, srv := newMiddlewareAndServer(t, func(c *Config) {
-		c.Logger, c.Principal = slog.New(slog.NewTextHandler(&logs, nil)), CookiePrincipal("sid")
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
+		c.Logger, c.Principal = slog.New(slog.NewTextHandler(&logs, nil)), idemhttp.CookiePrincipal("sid")
 	}, warifutest.Policy{Hold: true})
 	app := m.Wrap(fixedResponseHandler(http.StatusBadGateway, ""))
 	const target = "/pay/SECRET?token=SECRET"
@@ -41,12 +42,12 @@ func TestRequestInDoubtIsTraceableByEventIDWithoutSecrets(t *testing.T) {
 func TestPanicResponseAndLogHaveTheEventID(t *testing.T) {
 	t.Parallel()
 	var logs strings.Builder
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&logs, nil)) })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Logger = slog.New(slog.NewTextHandler(&logs, nil)) })
 	w := post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() { http.Error(w, fmt.Sprint(recover()), http.StatusInternalServerError) }()
 		m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("bug") })).ServeHTTP(w, r)
 	}), "/orders", "")
-	if id := EventID("acme", http.MethodPost, "/orders", "k1"); w.Header().Get(headerEventID) != id || !strings.Contains(logs.String(), id) {
+	if id := idemhttp.EventID("acme", http.MethodPost, "/orders", "k1"); w.Header().Get(headerEventID) != id || !strings.Contains(logs.String(), id) {
 		t.Errorf("headers %v and log %s, want the event ID in both", w.Header(), &logs)
 	}
 }
@@ -59,15 +60,17 @@ func TestRecordDescriptionHasTheRouteAndKeyButNoSecrets(t *testing.T) {
 	for _, c := range []struct {
 		pattern, path    string // of the mux and of the request
 		route, reference string // the expected description
-		change           func(*Config)
+		change           func(*idemhttp.Config)
 	}{
 		{"POST example.com/users/{name}/{$}", "/users/ann/", "/users/{name}/", "k1", nil},
 		{"/hooks/S3cret", "/hooks/S3cret", "/hooks/*", "k1", nil},
 		{"/api/", "/api/orders/7", "/api/orders/*", "k1", nil},
 		{"/{rest...}", "/orders/7", "/orders/*", "k1", nil},
-		{"/", "/omit", "/omit", "", func(c *Config) { c.OmitKey = true }},
-		{"/", "/credential", "/credential", "", func(c *Config) { c.Key = Composite(Header("authorization"), Header(headerKey)) }},
-		{"/", "/Pay/7?token=a", "/Pay/7", "k1", func(c *Config) { c.Route = func(r *http.Request) string { return r.RequestURI } }},
+		{"/", "/omit", "/omit", "", func(c *idemhttp.Config) { c.OmitKey = true }},
+		{"/", "/credential", "/credential", "", func(c *idemhttp.Config) {
+			c.Key = idemhttp.Composite(idemhttp.Header("authorization"), idemhttp.Header(headerKey))
+		}},
+		{"/", "/Pay/7?token=a", "/Pay/7", "k1", func(c *idemhttp.Config) { c.Route = func(r *http.Request) string { return r.RequestURI } }},
 	} {
 		mux := http.NewServeMux()
 		mux.Handle(c.pattern, newMiddleware(t, srv.Client(), c.change).Wrap(createdHandler()))

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/shared/cors"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 func TestSessionCookieIsTheCaller(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Principal = CookiePrincipal("sid") })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Principal = idemhttp.CookiePrincipal("sid") })
 	app := m.Wrap(createdHandler())
 	post(app, "/orders", "x", withHeader("Cookie", "sid=a; _ga=1"))
 	wantReplay(t, post(app, "/orders", "x", withHeader("Cookie", "_ga=2; sid=a")), true)
@@ -25,8 +26,8 @@ func TestSessionCookieIsTheCaller(t *testing.T) {
 func TestScopeSeparatesHostsAndOrganizations(t *testing.T) {
 	t.Parallel()
 	// The three requests share a key. The map's keys are how many of them each scope tells apart.
-	for runs, scope := range map[int32]Scope{1: {}, 2: {Host: true}, 3: {Host: true, Headers: []string{"X-Org"}}} {
-		m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Scope = scope })
+	for runs, scope := range map[int32]idemhttp.Scope{1: {}, 2: {Host: true}, 3: {Host: true, Headers: []string{"X-Org"}}} {
+		m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Scope = scope })
 		h := createdHandler()
 		for range 2 {
 			post(m.Wrap(h), "/orders", "x")
@@ -40,7 +41,7 @@ func TestScopeSeparatesHostsAndOrganizations(t *testing.T) {
 // ServeMux redirects /orders to /orders/, as Django's APPEND_SLASH does.
 func TestSlashRedirectRunsOnce(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.TrailingSlash = AppendSlash })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.TrailingSlash = idemhttp.AppendSlash })
 	h, mux := createdHandler(), http.NewServeMux()
 	mux.Handle("POST /orders/", h)
 	app := m.Wrap(mux)
@@ -52,9 +53,9 @@ func TestSlashRedirectRunsOnce(t *testing.T) {
 
 // changeEventIDSettings changes each setting that is part of the event ID, and keeps the old ones
 // in Config.Previous.
-func changeEventIDSettings(c *Config) {
-	c.Previous = &Previous{Principal: c.Principal}
-	c.Principal, c.Scope, c.TrailingSlash = CookiePrincipal("sid"), Scope{Host: true}, StripSlash
+func changeEventIDSettings(c *idemhttp.Config) {
+	c.Previous = &idemhttp.Previous{Principal: c.Principal}
+	c.Principal, c.Scope, c.TrailingSlash = idemhttp.CookiePrincipal("sid"), idemhttp.Scope{Host: true}, idemhttp.StripSlash
 }
 
 var signedIn = withHeader("Cookie", "sid=a")
@@ -72,8 +73,8 @@ func TestResponseStoredByAnEarlierReleaseIsReplayed(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for i, change := range []func(*Config){nil, changeEventIDSettings, func(c *Config) {
-		c.TrailingSlash, c.OmitKey, c.RetryRedirects = AppendSlash, true, []string{"/login"}
+	for i, change := range []func(*idemhttp.Config){nil, changeEventIDSettings, func(c *idemhttp.Config) {
+		c.TrailingSlash, c.OmitKey, c.RetryRedirects = idemhttp.AppendSlash, true, []string{"/login"}
 	}} {
 		for origin, allowed := range map[string]string{shopOrigin: shopOrigin, deniedOrigin: ""} {
 			w := post(newMiddleware(t, client, change).Wrap(createdHandler()), "/orders/?a=1", "x", signedIn, withHeader("Origin", origin))
@@ -127,12 +128,12 @@ func TestOverlongHostDoesNotPreventStoring(t *testing.T) {
 // the new ID, so they still replay after Previous is removed.
 func TestPreviousSettingsKeepOldKeysReplaying(t *testing.T) {
 	t.Parallel()
-	run := func(t *testing.T, _ *sql.DB, backend Backend) {
+	run := func(t *testing.T, _ *sql.DB, backend idemhttp.Backend) {
 		t.Helper()
 		h := createdHandler()
 		post(newMiddleware(t, backend, nil).Wrap(h), "/orders/", "x")
 		during := newMiddleware(t, backend, changeEventIDSettings).Wrap(h)
-		after := newMiddleware(t, backend, func(c *Config) { changeEventIDSettings(c); c.Previous = nil }).Wrap(h)
+		after := newMiddleware(t, backend, func(c *idemhttp.Config) { changeEventIDSettings(c); c.Previous = nil }).Wrap(h)
 		wantReplay(t, post(during, "/orders/", "x", signedIn), true)
 		wantProblem(t, post(during, "/orders/", "y", signedIn), &keyReused)
 		for _, host := range []string{"a.example", "b.example"} {
@@ -169,17 +170,17 @@ func TestUnfinishedKeyStaysUnderItsPreviousEventID(t *testing.T) {
 
 func TestNewRejectsInvalidScopesAndRedirects(t *testing.T) {
 	t.Parallel()
-	for _, c := range []Config{
-		{Scope: Scope{Headers: []string{"X Org"}}},
-		{TrailingSlash: AppendSlash + 1},
-		{Previous: &Previous{Scope: Scope{Headers: []string{""}}}},
+	for _, c := range []idemhttp.Config{
+		{Scope: idemhttp.Scope{Headers: []string{"X Org"}}},
+		{TrailingSlash: idemhttp.AppendSlash + 1},
+		{Previous: &idemhttp.Previous{Scope: idemhttp.Scope{Headers: []string{""}}}},
 		{RetryRedirects: []string{""}},
 		{RetryRedirects: []string{"sso.example/login"}},
 		{RetryRedirects: []string{"/login?next=/"}},
 		{RetryRedirects: []string{"/login/*"}},
 	} {
 		c.Backend, c.Consumer, c.Principal = completionLosingBackend(nil), consumer, principalFromAccountHeader
-		if _, err := New(c); err == nil {
+		if _, err := idemhttp.New(c); err == nil {
 			t.Errorf("New accepted %+v", c)
 		}
 	}

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -16,13 +16,14 @@ import (
 	_ "modernc.org/sqlite"             // database/sql on SQLite
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
 )
 
 // onEachDatabase runs a test on SQLite and on PostgreSQL, each with a new stock table.
-func onEachDatabase(t *testing.T, run func(t *testing.T, db *sql.DB, backend Backend)) {
+func onEachDatabase(t *testing.T, run func(t *testing.T, db *sql.DB, backend idemhttp.Backend)) {
 	t.Helper()
 	for _, driver := range []string{"sqlite", "pgx"} {
 		t.Run(driver, func(t *testing.T) {
@@ -35,7 +36,7 @@ func onEachDatabase(t *testing.T, run func(t *testing.T, db *sql.DB, backend Bac
 
 // newStockDatabase returns a database with a stock of 100, and a backend that uses its inbox: a table
 // that records each request in the same transaction as its effect.
-func newStockDatabase(t *testing.T, driver string) (*sql.DB, Backend) {
+func newStockDatabase(t *testing.T, driver string) (*sql.DB, idemhttp.Backend) {
 	t.Helper()
 	dialect, url := "sqlite", filepath.Join(t.TempDir(), "stock.db")+"?_pragma=busy_timeout(10000)"
 	if driver == "pgx" {
@@ -65,8 +66,8 @@ func newStockDatabase(t *testing.T, driver string) (*sql.DB, Backend) {
 	return db, inboxBackend(in, sqltx.SQLiteDB(db))
 }
 
-func inboxBackend[T any](in *inbox.Inbox, db sqltx.DB[T]) *Transactional[T] {
-	return &Transactional[T]{Retention: time.Hour, Apply: func(ctx context.Context, e warifu.Event, run func(context.Context, T) (warifu.Completion, error)) (warifu.Result, error) {
+func inboxBackend[T any](in *inbox.Inbox, db sqltx.DB[T]) *idemhttp.Transactional[T] {
+	return &idemhttp.Transactional[T]{Retention: time.Hour, Apply: func(ctx context.Context, e warifu.Event, run func(context.Context, T) (warifu.Completion, error)) (warifu.Result, error) {
 		return inbox.Run(ctx, in, db, e, run)
 	}}
 }
@@ -87,13 +88,13 @@ func stockLeft(t *testing.T, db *sql.DB) (quantity int) {
 // takeThreeHandler subtracts 3 from the stock in the request's transaction, and responds with status.
 func takeThreeHandler(status *atomic.Int32) *countingHandler {
 	return &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
-		tx, ok := Tx[execer](r.Context())
+		tx, ok := idemhttp.Tx[execer](r.Context())
 		if !ok {
 			http.Error(w, "no transaction", http.StatusInternalServerError)
 			return
 		}
 		if _, err := tx.ExecContext(r.Context(), "UPDATE stock SET quantity = quantity - 3"); err != nil {
-			Fail(r.Context(), err)
+			idemhttp.Fail(r.Context(), err)
 		}
 		w.WriteHeader(int(status.Load()))
 		_, _ = w.Write([]byte("taken"))
@@ -105,9 +106,9 @@ func TestEffectAndResponseCommitInOneTransaction(t *testing.T) {
 	onEachDatabase(t, testEffectAndResponseCommitTogether)
 }
 
-func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backend) {
+func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend idemhttp.Backend) {
 	t.Helper()
-	m := newMiddleware(t, backend, func(c *Config) { c.ResponseBytesMax = 10 })
+	m := newMiddleware(t, backend, func(c *idemhttp.Config) { c.ResponseBytesMax = 10 })
 	var status atomic.Int32
 	h := takeThreeHandler(&status)
 	for i, c := range []struct {
@@ -132,7 +133,7 @@ func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backe
 		}
 	}
 	wantProblem(t, post(m.Wrap(h), "/1", "y"), &keyReused)
-	if _, ok := Tx[execer](t.Context()); ok {
+	if _, ok := idemhttp.Tx[execer](t.Context()); ok {
 		t.Error("Tx found a transaction in a context without a request")
 	}
 	// An oversized response commits with its effect, and is replayed without its body.
@@ -150,7 +151,7 @@ func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backe
 	}
 	// A failed statement aborts a PostgreSQL transaction. A 200 is allowed only if the effect committed.
 	broken := &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
-		tx, _ := Tx[execer](r.Context())
+		tx, _ := idemhttp.Tx[execer](r.Context())
 		takeThreeHandler(&status).handle(w, r)
 		if _, err := tx.ExecContext(r.Context(), "UPDATE nothing SET x = 1"); err == nil {
 			t.Error("updating a missing table succeeded")
@@ -163,12 +164,12 @@ func testEffectAndResponseCommitTogether(t *testing.T, db *sql.DB, backend Backe
 
 func TestRejectedWebhookLeavesNoWrites(t *testing.T) {
 	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, db *sql.DB, backend Backend) {
+	onEachDatabase(t, func(t *testing.T, db *sql.DB, backend idemhttp.Backend) {
 		t.Helper()
 		runs := 0
-		receiver := newShopReceiver(t, backend, func(ctx context.Context, _ Delivery) error {
+		receiver := newShopReceiver(t, backend, func(ctx context.Context, _ idemhttp.Delivery) error {
 			runs++
-			tx, _ := Tx[execer](ctx)
+			tx, _ := idemhttp.Tx[execer](ctx)
 			if _, err := tx.ExecContext(ctx, "UPDATE stock SET quantity = quantity - 3"); err != nil {
 				return err
 			}
@@ -188,7 +189,7 @@ func TestConcurrentTransactionalRequestsApplyOnce(t *testing.T) {
 	onEachDatabase(t, testConcurrentRequestsApplyOnce)
 }
 
-func testConcurrentRequestsApplyOnce(t *testing.T, db *sql.DB, backend Backend) {
+func testConcurrentRequestsApplyOnce(t *testing.T, db *sql.DB, backend idemhttp.Backend) {
 	t.Helper()
 	m := newMiddleware(t, backend, nil)
 	var status atomic.Int32
@@ -216,7 +217,7 @@ func TestRetriedTransactionRerunsTheHandlerUnlessItFlushed(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("flushed %t", flushed), func(t *testing.T) {
 			t.Parallel()
-			backend := &Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
+			backend := &idemhttp.Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
 				_, err := run(ctx, 1)
 				if !errors.Is(err, errAgain) {
 					t.Errorf("first run = %v, want the serialization failure", err)
@@ -230,7 +231,7 @@ func TestRetriedTransactionRerunsTheHandlerUnlessItFlushed(t *testing.T) {
 			m := newMiddleware(t, backend, nil)
 			h := &countingHandler{}
 			h.handle = func(w http.ResponseWriter, r *http.Request) {
-				n, _ := Tx[int](r.Context())
+				n, _ := idemhttp.Tx[int](r.Context())
 				body := make([]byte, 1)
 				_, _ = r.Body.Read(body)
 				w.Header().Set(fmt.Sprintf("X-Run-%d", n), "1")
@@ -239,7 +240,7 @@ func TestRetriedTransactionRerunsTheHandlerUnlessItFlushed(t *testing.T) {
 					if flushed {
 						_ = http.NewResponseController(w).Flush()
 					}
-					Fail(r.Context(), errAgain)
+					idemhttp.Fail(r.Context(), errAgain)
 				}
 			}
 			if flushed {

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 // exportHandler writes 20 MiB. Like a reverse proxy, it gives up when its context ends.
@@ -28,7 +30,7 @@ func TestStalledClientIsDroppedAndTheResponseStillStored(t *testing.T) {
 	for _, name := range []string{"HTTP/1.1", "HTTP/2", "writer without deadlines"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m, _ := newMiddlewareAndServer(t, func(c *Config) { c.SlowClientTimeout, c.Wait = time.Second, waitMax })
+			m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.SlowClientTimeout, c.Wait = time.Second, waitMax })
 			h := exportHandler()
 			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if name == "writer without deadlines" {

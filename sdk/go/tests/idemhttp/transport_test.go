@@ -1,9 +1,10 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -11,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 // keyLog is a server that records each request's key.
@@ -44,10 +47,10 @@ func (s *keyLog) seen() []string {
 }
 
 // send makes the request through a Transport with the retry settings.
-func (s *keyLog) send(t *testing.T, retry Retry, r *http.Request) (status int, body string, err error) {
+func (s *keyLog) send(t *testing.T, retry idemhttp.Retry, r *http.Request) (status int, body string, err error) {
 	t.Helper()
 	retry.Delay = time.Millisecond
-	response, err := (&http.Client{Transport: &Transport{Base: s.Client().Transport, Retry: retry}}).Do(r)
+	response, err := (&http.Client{Transport: &idemhttp.Transport{Base: s.Client().Transport, Retry: retry}}).Do(r)
 	if err != nil {
 		return 0, "", err
 	}
@@ -85,7 +88,7 @@ func TestTransportRetriesWithTheSameKey(t *testing.T) {
 	})
 	r := s.order(t.Context())
 	r.GetBody = nil // the transport must buffer the body
-	status, body, err := s.send(t, Retry{AttemptTimeout: time.Second, Attempts: 20}, r)
+	status, body, err := s.send(t, idemhttp.Retry{AttemptTimeout: time.Second, Attempts: 20}, r)
 	if keys := s.seen(); err != nil || status != http.StatusCreated || body != "created tea" || len(keys) < 4 || len(slices.Compact(keys)) != 1 {
 		t.Fatalf("got %d %q, %v with keys %q; want the 201 after at least 4 attempts with one key", status, body, err, s.seen())
 	}
@@ -94,8 +97,8 @@ func TestTransportRetriesWithTheSameKey(t *testing.T) {
 		t.Error("the caller's request was changed")
 	}
 	// A new request gets a new key, unless WithKey sets one. The server refuses an empty key.
-	for _, ctx := range []context.Context{t.Context(), WithKey(t.Context(), "mine"), WithKey(t.Context(), "mine"), WithKey(t.Context(), "")} {
-		if _, _, err := s.send(t, Retry{}, s.order(ctx)); err != nil {
+	for _, ctx := range []context.Context{t.Context(), idemhttp.WithKey(t.Context(), "mine"), idemhttp.WithKey(t.Context(), "mine"), idemhttp.WithKey(t.Context(), "")} {
+		if _, _, err := s.send(t, idemhttp.Retry{}, s.order(ctx)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -125,14 +128,14 @@ func TestTransportRetriesOnlyTemporaryFailuresOfResendableRequests(t *testing.T)
 		"gRPC":              {status: 503, edit: withHeader("Content-Type", "application/grpc"), attempts: 1},
 	} {
 		s := newKeyLog(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
-			replaceHeader(w.Header(), c.header)
+			maps.Copy(w.Header(), c.header)
 			w.WriteHeader(c.status)
 		})
 		r := s.order(t.Context())
 		if c.edit != nil {
 			c.edit(r)
 		}
-		if status, _, err := s.send(t, Retry{Attempts: 3}, r); status != c.status || len(s.seen()) != c.attempts {
+		if status, _, err := s.send(t, idemhttp.Retry{Attempts: 3}, r); status != c.status || len(s.seen()) != c.attempts {
 			t.Errorf("%s: got %d, %v after %d attempts, want %d after %d", name, status, err, len(s.seen()), c.status, c.attempts)
 		}
 	}
@@ -145,7 +148,7 @@ func TestTransportKeepsTheKeyAcrossARedirect(t *testing.T) {
 			http.Redirect(w, r, "/v2/orders", http.StatusTemporaryRedirect)
 		}
 	})
-	status, _, err := s.send(t, Retry{}, s.order(t.Context()))
+	status, _, err := s.send(t, idemhttp.Retry{}, s.order(t.Context()))
 	if keys := s.seen(); status != http.StatusOK || len(keys) != 2 || keys[0] != keys[1] || keys[0] == "" {
 		t.Errorf("got %d, %v with keys %q; want 200 and the same key twice", status, err, keys)
 	}
@@ -159,10 +162,10 @@ func TestTransportGivesUpBeforeTheDeadline(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if status, _, err := s.send(t, Retry{DelayMax: time.Hour}, s.order(ctx)); status != http.StatusServiceUnavailable {
+	if status, _, err := s.send(t, idemhttp.Retry{DelayMax: time.Hour}, s.order(ctx)); status != http.StatusServiceUnavailable {
 		t.Errorf("got %d, %v; want the 503, because Retry-After is beyond the deadline", status, err)
 	}
-	if _, _, err := s.send(t, Retry{Attempts: -1}, s.order(ctx)); err == nil || len(s.seen()) != 1 {
+	if _, _, err := s.send(t, idemhttp.Retry{Attempts: -1}, s.order(ctx)); err == nil || len(s.seen()) != 1 {
 		t.Errorf("invalid settings: %v after %d requests, want an error and no new request", err, len(s.seen()))
 	}
 }

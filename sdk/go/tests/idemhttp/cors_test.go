@@ -1,11 +1,14 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 const (
@@ -40,6 +43,11 @@ func preflight(app http.Handler, method, path, origin string) {
 		func(r *http.Request) { r.Method = http.MethodOptions })
 }
 
+// headerNamesIn returns the names that a comma-separated header lists.
+func headerNamesIn(h http.Header, header string) []string {
+	return strings.FieldsFunc(strings.Join(h.Values(header), ","), func(r rune) bool { return r == ',' || r == ' ' })
+}
+
 // wantAppCORS checks that the response has the CORS headers that appCORS gives to origin, and also
 // exposes the middleware's Retry-After.
 func wantAppCORS(t *testing.T, w *httptest.ResponseRecorder, origin string) {
@@ -65,7 +73,7 @@ func TestReplaysAndErrorsHaveTheApplicationsCORSHeaders(t *testing.T) {
 	for _, side := range []string{"outside", "inside", "configured"} {
 		t.Run(side, func(t *testing.T) {
 			t.Parallel()
-			m, _ := newMiddlewareAndServer(t, func(c *Config) {
+			m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
 				if side == "configured" {
 					c.CORS = appCORS
 				}
@@ -106,14 +114,14 @@ func TestReplaysAndErrorsHaveTheApplicationsCORSHeaders(t *testing.T) {
 
 func TestStoredCORSHeadersApplyOnlyToTheirOriginAndPolicy(t *testing.T) {
 	t.Parallel()
-	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.AllowHeaders = []string{"Location"} })
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.AllowHeaders = []string{"Location"} })
 	h := createdHandler()
 	post(m.Wrap(appCORS(h)), "/orders", "x", withHeader("Origin", shopOrigin))
 	replica := newMiddleware(t, srv.Client(), nil).Wrap(appCORS(h))
 	for _, origin := range []string{shopOrigin, deniedOrigin} {
 		wantAppCORS(t, post(replica, "/orders", "x", withHeader("Origin", origin)), origin)
 	}
-	revoked := newMiddleware(t, srv.Client(), func(c *Config) {
+	revoked := newMiddleware(t, srv.Client(), func(c *idemhttp.Config) {
 		c.CORS = func(next http.Handler) http.Handler { return next }
 	})
 	if got := post(revoked.Wrap(h), "/orders", "x", withHeader("Origin", shopOrigin)).Header(); got.Get("Access-Control-Allow-Origin") != "" {
@@ -140,10 +148,11 @@ func TestPreflightCacheIsPerRouteRevocableAndBounded(t *testing.T) {
 	if allowed("/orders") {
 		t.Error("a permission outlived a preflight that denied it")
 	}
+	const corsEntriesMax = 1024
 	for i := range 2 * corsEntriesMax {
 		preflight(app, http.MethodPost, "/orders/"+strconv.Itoa(i), shopOrigin)
 	}
-	if n := m.cors.Len(); n != corsEntriesMax {
+	if n := idemhttp.CachedPreflights(m); n != corsEntriesMax {
 		t.Errorf("%d entries, want %d", n, corsEntriesMax)
 	}
 }

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 // lostClients are the ways to lose a client: it disconnects before the response, disconnects after
@@ -23,7 +24,7 @@ import (
 var lostClients = []string{"leaves early", "leaves midway", "stalls"}
 
 // loseClient serves one request on a socket, and waits until the middleware has returned.
-func loseClient(t *testing.T, m *Middleware, client string, respond http.HandlerFunc) {
+func loseClient(t *testing.T, m *idemhttp.Middleware, client string, respond http.HandlerFunc) {
 	t.Helper()
 	started, done := make(chan struct{}), make(chan struct{})
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, outer *http.Request) {
@@ -101,7 +102,7 @@ func TestLostClientCannotPreventTheCompletion(t *testing.T) {
 		for _, client := range lostClients {
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				m, _ := newMiddlewareAndServer(t, func(c *Config) {
+				m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
 					if client == "stalls" {
 						c.SlowClientTimeout = 200 * time.Millisecond
 					}
@@ -124,7 +125,7 @@ func endlessCopy(w http.ResponseWriter, _ *http.Request) {
 	abortOn(err)
 }
 
-func withShortSlowClientTimeout(c *Config) { c.SlowClientTimeout = 25 * time.Millisecond }
+func withShortSlowClientTimeout(c *idemhttp.Config) { c.SlowClientTimeout = 25 * time.Millisecond }
 
 func TestEndlessStreamEndsAndCompletesWhenItsClientIsLost(t *testing.T) {
 	t.Parallel()
@@ -147,15 +148,14 @@ func TestEndlessStreamEndsAndCompletesWhenItsClientIsLost(t *testing.T) {
 	}
 }
 
-// A value under txKey marks the request as running in a database transaction.
 func TestInterruptedStreamRollsBack(t *testing.T) {
 	t.Parallel()
-	backend := backendFunc(func(ctx context.Context, _ warifu.Event, handler warifu.Handler) (warifu.Result, error) {
-		_, err := handler(context.WithValue(ctx, txKey{}, true), warifu.Grant{})
+	backend := &idemhttp.Transactional[bool]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, bool) (warifu.Completion, error)) (warifu.Result, error) {
+		_, err := run(ctx, true)
 		if err == nil {
 			t.Error("the handler returned no error, so the transaction would commit")
 		}
 		return warifu.Result{}, err
-	})
+	}}
 	loseClient(t, newMiddleware(t, backend, withShortSlowClientTimeout), "leaves early", idleEvents)
 }

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -80,7 +81,7 @@ func TestOversizedResponseIsSentWholeButReplayedWithoutItsBody(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			m := newMiddleware(t, client, func(cfg *Config) { cfg.ResponseBytesMax, cfg.Consumer = limit, c.consumer })
+			m := newMiddleware(t, client, func(cfg *idemhttp.Config) { cfg.ResponseBytesMax, cfg.Consumer = limit, c.consumer })
 			body := bytes.Repeat([]byte("b"), c.size)
 			h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Location", "/orders/1")
@@ -127,9 +128,9 @@ func TestOversizedResponseIsSentWholeButReplayedWithoutItsBody(t *testing.T) {
 
 func TestRecordOfAnOversizedResponseHasOnlyItsLength(t *testing.T) {
 	t.Parallel()
-	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.ResponseBytesMax = 10 })
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.ResponseBytesMax = 10 })
 	post(m.Wrap(fixedResponseHandler(200, strings.Repeat("b", 11))), "/orders", "x")
-	r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, "/orders", "k1"))
+	r, err := srv.Client().Lookup(t.Context(), consumer, idemhttp.EventID("acme", http.MethodPost, "/orders", "k1"))
 	if err != nil || r.Stored.Omitted != warifu.TooLarge || len(r.Stored.Body) > 0 || r.Stored.Metadata[metaLength] != "11" {
 		t.Errorf("Lookup = %+v, %v; want the body omitted as too large, with length 11", r, err)
 	}
@@ -175,7 +176,7 @@ func TestStreamIsAbortedIfItsCompletionIsLost(t *testing.T) {
 	for _, declared := range []bool{false, true} {
 		t.Run(fmt.Sprintf("declared %t", declared), func(t *testing.T) {
 			t.Parallel()
-			m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), func(c *Config) { c.ResponseBytesMax = 10 })
+			m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), func(c *idemhttp.Config) { c.ResponseBytesMax = 10 })
 			do := serveOnSocket(t, m.Wrap(&countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 				if declared {
 					w.Header().Set("Content-Length", "16384")

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"errors"
@@ -6,11 +6,13 @@ import (
 	"mime/multipart"
 	"net/http"
 	"testing"
+
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 func TestUploadedFilesAreDeleted(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Optional = true })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Optional = true })
 	const form = "--b\r\nContent-Disposition: form-data; name=f; filename=f\r\n\r\ncontent\r\n--b--\r\n"
 	for name, change := range map[string]requestEdit{"keyed": withKey("k1"), "keyless": func(r *http.Request) { r.Header.Del(headerKey) }} {
 		var file *multipart.FileHeader

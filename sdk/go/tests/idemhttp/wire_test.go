@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bufio"
@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -26,7 +27,7 @@ func (u forbiddenBody) Read([]byte) (int, error) {
 
 func TestBodyIsNotBufferedForRefusedOrKeylessRequests(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Optional = true })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Optional = true })
 	unread := func(r *http.Request) { r.Body, r.ContentLength = io.NopCloser(forbiddenBody{t}), -1 }
 	passed := fixedResponseHandler(http.StatusAccepted, "")
 	for _, c := range []struct {
@@ -43,7 +44,7 @@ func TestBodyIsNotBufferedForRefusedOrKeylessRequests(t *testing.T) {
 		}
 	}
 	// The size limit does not apply to a request without a key.
-	small := newMiddleware(t, completionLosingBackend(nil), func(c *Config) { c.Optional, c.RequestBytesMax = true, 1 })
+	small := newMiddleware(t, completionLosingBackend(nil), func(c *idemhttp.Config) { c.Optional, c.RequestBytesMax = true, 1 })
 	w := post(small.Wrap(createdHandler()), "/orders", "many", func(r *http.Request) { r.Header.Del(headerKey) })
 	if w.Body.String() != "created many" {
 		t.Errorf("keyless response = %d %s, want the handler's", w.Code, w.Body)
@@ -53,7 +54,7 @@ func TestBodyIsNotBufferedForRefusedOrKeylessRequests(t *testing.T) {
 // The fingerprint and the handler still get the whole body.
 func TestPrincipalFunctionSeesAnEmptyBody(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) {
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
 		c.Principal = func(r *http.Request) (string, error) {
 			if body, err := io.ReadAll(r.Body); len(body) > 0 || err != nil {
 				t.Errorf("Principal read %q, %v; want an empty body", body, err)
@@ -184,7 +185,7 @@ func serveOverHTTP2(t *testing.T, h http.Handler) func(body io.Reader, edits ...
 // without its body.
 func TestBufferedAndStreamedResponsesReplayOverHTTP2(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.ResponseBytesMax = 4 << 10 })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.ResponseBytesMax = 4 << 10 })
 	for i, c := range []struct {
 		name     string
 		declared bool // the handler sets Content-Length
@@ -221,7 +222,7 @@ func TestBufferedAndStreamedResponsesReplayOverHTTP2(t *testing.T) {
 func TestHTTP2StreamIsAbortedIfItsCompletionIsLost(t *testing.T) {
 	t.Parallel()
 	for _, declared := range []bool{false, true} {
-		m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), func(c *Config) { c.ResponseBytesMax = 10 })
+		m := newMiddleware(t, completionLosingBackend(warifu.ErrUnavailable), func(c *idemhttp.Config) { c.ResponseBytesMax = 10 })
 		do := serveOverHTTP2(t, m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if declared {
 				w.Header().Set("Content-Length", "64")

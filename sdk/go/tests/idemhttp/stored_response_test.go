@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -10,12 +10,13 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
 func TestCookiesAndHopByHopAndDeniedHeadersAreNotStored(t *testing.T) {
 	t.Parallel()
-	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.DenyHeaders = []string{"x-request-id"} })
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.DenyHeaders = []string{"x-request-id"} })
 	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
 		for _, name := range slices.Concat(idem.NeverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
 			w.Header().Set(name, "secret")
@@ -41,12 +42,12 @@ func TestCookiesAndHopByHopAndDeniedHeadersAreNotStored(t *testing.T) {
 	if got := again.Header()["X-Kept"]; !slices.Equal(got, []string{"a", "b\xffc"}) || again.Header().Get("Content-Type") != "application/json" {
 		t.Errorf("replayed headers = %v, want X-Kept and Content-Type", again.Header())
 	}
-	r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, "/orders", "k1"))
+	r, err := srv.Client().Lookup(t.Context(), consumer, idemhttp.EventID("acme", http.MethodPost, "/orders", "k1"))
 	if err != nil || strings.Contains(fmt.Sprint(r), "secret") || r.Stored.ContentType != "application/json" {
 		t.Errorf("stored record = %+v, %v; want the content type and no secret header", r, err)
 	}
 	// A stricter configuration also filters headers that were stored earlier.
-	stricter := newMiddleware(t, srv.Client(), func(c *Config) { c.AllowHeaders = []string{"content-type"} })
+	stricter := newMiddleware(t, srv.Client(), func(c *idemhttp.Config) { c.AllowHeaders = []string{"content-type"} })
 	if w := post(stricter.Wrap(h), "/orders", "x"); w.Header()["X-Kept"] != nil || w.Header().Get("Content-Type") == "" {
 		t.Errorf("headers with AllowHeaders = %v, want Content-Type but not X-Kept", w.Header())
 	}
@@ -84,7 +85,7 @@ func TestReplayKeepsTheFreshHeadersOfOuterMiddleware(t *testing.T) {
 
 func TestReplayedHeaderCanBeRenamed(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.ReplayedHeader = "Idempotency-Replayed" })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.ReplayedHeader = "Idempotency-Replayed" })
 	h := createdHandler()
 	post(m.Wrap(h), "/orders", "x")
 	w := post(m.Wrap(h), "/orders", "x")
@@ -163,7 +164,9 @@ func TestIncompleteRecordIsReplayedInPartOrReportedGone(t *testing.T) {
 
 func TestKeyFromACredentialHeaderIsNotStored(t *testing.T) {
 	t.Parallel()
-	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Key = Composite(Header(headerKey), Header("X-Auth-Token")) })
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
+		c.Key = idemhttp.Composite(idemhttp.Header(headerKey), idemhttp.Header("X-Auth-Token"))
+	})
 	id := post(m.Wrap(createdHandler()), "/orders", "x", withHeader("X-Auth-Token", "secret")).Header().Get(headerEventID)
 	if got := srv.Lookup(consumer, id).Description; got.Reference != "" || got.Operation == "" {
 		t.Errorf("description = %+v, want the route without the key", got)

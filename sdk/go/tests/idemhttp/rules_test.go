@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/shared/cors"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
@@ -53,7 +54,7 @@ type ruleVectors struct {
 	}
 }
 
-var slashes = map[string]TrailingSlash{"strip": StripSlash, "append": AppendSlash}
+var slashes = map[string]idemhttp.TrailingSlash{"strip": idemhttp.StripSlash, "append": idemhttp.AppendSlash}
 
 func readJSON[T any](t *testing.T, path string) (value T) {
 	t.Helper()
@@ -71,7 +72,7 @@ func readJSON[T any](t *testing.T, path string) (value T) {
 
 func readRules(t *testing.T) ruleVectors {
 	t.Helper()
-	r := readJSON[ruleVectors](t, "../../vectors/http-rules.json")
+	r := readJSON[ruleVectors](t, "../../../vectors/http-rules.json")
 	if r.Format != 1 {
 		t.Fatalf("unknown format %d", r.Format)
 	}
@@ -84,8 +85,8 @@ func TestEventIDsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	client := warifutest.NewServer(t).Client()
 	for _, v := range readRules(t).EventIDs {
-		m := newMiddleware(t, client, func(c *Config) {
-			c.Scope, c.TrailingSlash, c.Stripe = Scope{Host: v.ScopeHost, Headers: v.ScopeHeaders}, slashes[v.TrailingSlash], v.Stripe
+		m := newMiddleware(t, client, func(c *idemhttp.Config) {
+			c.Scope, c.TrailingSlash, c.Stripe = idemhttp.Scope{Host: v.ScopeHost, Headers: v.ScopeHeaders}, slashes[v.TrailingSlash], v.Stripe
 		})
 		w := post(m.Wrap(createdHandler()), v.Path, "", onHost(v.Host), func(r *http.Request) { maps.Copy(r.Header, v.Headers) })
 		if got := w.Header().Get(headerEventID); got != v.EventID {
@@ -108,7 +109,7 @@ func TestRouteDescriptionsMatchTheSharedVectors(t *testing.T) {
 func TestCookiePrincipalsMatchTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	for _, v := range readRules(t).Cookies {
-		got, err := CookiePrincipal("sid")(&http.Request{Header: http.Header{"Cookie": {v.Cookie}}})
+		got, err := idemhttp.CookiePrincipal("sid")(&http.Request{Header: http.Header{"Cookie": {v.Cookie}}})
 		if got != v.Principal || (err != nil) != (v.Principal == "") {
 			t.Errorf("%s: got %q, %v; want %q", v.Cookie, got, err, v.Principal)
 		}
@@ -124,7 +125,7 @@ func TestRedirectsReleaseTheKeyAsInTheSharedVectors(t *testing.T) {
 			w.Header().Set("Location", v.Location)
 			w.WriteHeader(v.Status)
 		}}
-		app := newMiddleware(t, client, func(c *Config) {
+		app := newMiddleware(t, client, func(c *idemhttp.Config) {
 			c.RetryRedirects, c.TrailingSlash, c.FinalStatuses = v.RetryRedirects, slashes[v.TrailingSlash], v.FinalStatuses
 		}).Wrap(h)
 		for range 2 {
@@ -145,7 +146,7 @@ func TestResponsesStayOnTheirHostAsInTheSharedVectors(t *testing.T) {
 	client := warifutest.NewServer(t).Client()
 	for i, v := range readRules(t).Hosts {
 		h := createdHandler()
-		app := newMiddleware(t, client, func(c *Config) { c.ReplayAcrossHosts = v.ReplayAcrossHosts }).Wrap(h)
+		app := newMiddleware(t, client, func(c *idemhttp.Config) { c.ReplayAcrossHosts = v.ReplayAcrossHosts }).Wrap(h)
 		send := func(headers map[string]string) *httptest.ResponseRecorder {
 			return post(app, "/orders", "x", withKey(strconv.Itoa(i)), onHost(headers["Host"]), func(r *http.Request) {
 				for name, value := range headers {
@@ -172,13 +173,13 @@ func TestHeadersAreStoredAsInTheSharedVectors(t *testing.T) {
 	client := srv.Client()
 	for i, v := range readRules(t).Headers {
 		h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(v.Name, "value") })
-		app := newMiddleware(t, client, func(c *Config) { c.AllowHeaders = v.AllowHeaders }).Wrap(h)
+		app := newMiddleware(t, client, func(c *idemhttp.Config) { c.AllowHeaders = v.AllowHeaders }).Wrap(h)
 		first := post(app, "/new", "", withKey(strconv.Itoa(i))).Header()
 		record := srv.Lookup(consumer, first.Get(headerEventID))
 		if stored := strings.Contains(record.Stored.Metadata[metaHeader], "value"); stored != v.Stored || first.Get(v.Name) == "" {
 			t.Errorf("%+v: sent %v and stored %v", v, first, record.Stored.Metadata)
 		}
-		post(newMiddleware(t, client, func(c *Config) { c.AllowHeaders = []string{v.Name} }).Wrap(h), "/earlier", "", withKey(strconv.Itoa(i)))
+		post(newMiddleware(t, client, func(c *idemhttp.Config) { c.AllowHeaders = []string{v.Name} }).Wrap(h), "/earlier", "", withKey(strconv.Itoa(i)))
 		for _, path := range []string{"/new", "/earlier"} {
 			if replay := post(app, path, "", withKey(strconv.Itoa(i))).Header(); (replay.Get(v.Name) != "") != v.Stored {
 				t.Errorf("%+v: the replay of %s has %v", v, path, replay)

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -22,7 +23,9 @@ import (
 
 func TestRetryIsReplayed(t *testing.T) {
 	t.Parallel()
-	m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Clock = func() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) } },
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
+		c.Clock = func() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) }
+	},
 		warifutest.Policy{Window: 12 * time.Hour, Retention: 24 * time.Hour})
 	h := createdHandler()
 	first := post(m.Wrap(h), "/orders", "seven")
@@ -50,7 +53,7 @@ func TestRetryIsReplayed(t *testing.T) {
 
 func TestKeyIsScopedToItsPrincipalMethodAndPath(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) {
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
 		c.Principal = func(r *http.Request) (string, error) {
 			account, _, _ := strings.Cut(r.Header.Get("X-Api-Key"), ".")
 			return account, nil
@@ -88,7 +91,7 @@ func TestKeyIsScopedToItsPrincipalMethodAndPath(t *testing.T) {
 
 func TestInvalidRequestsGetAProblemWithoutRunning(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.RequestBytesMax = 8 })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.RequestBytesMax = 8 })
 	h := createdHandler()
 	noKey := func(r *http.Request) { r.Header.Del(headerKey) }
 	for _, c := range []struct {
@@ -121,7 +124,7 @@ func TestInvalidRequestsGetAProblemWithoutRunning(t *testing.T) {
 
 func TestOptionalKeyLetsKeylessRequestsAndGETsThrough(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Optional = true })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Optional = true })
 	h := createdHandler()
 	noKey := func(r *http.Request) { r.Header.Del(headerKey) }
 	get := func(r *http.Request) { r.Method = http.MethodGet }
@@ -136,7 +139,7 @@ func TestOptionalKeyLetsKeylessRequestsAndGETsThrough(t *testing.T) {
 	wantRuns(t, h, 4)
 	wantProblem(t, post(m.Wrap(h), "/orders", "x", withKey("")), &keyInvalid) // an empty header is invalid, not absent
 	// A request whose body has no key needs no principal.
-	m, _ = newMiddlewareAndServer(t, func(c *Config) { c.Optional, c.Key = true, JSONPointer("/id") })
+	m, _ = newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Optional, c.Key = true, idemhttp.JSONPointer("/id") })
 	for range 2 {
 		if w := post(m.Wrap(h), "/orders", "{}", withHeader("X-Account", "")); w.Body.String() != "created {}" {
 			t.Errorf("response = %d %s, want the handler's", w.Code, w.Body)
@@ -169,7 +172,7 @@ func TestJSONContentIgnoresMemberOrderAndFormatting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Fingerprint = JSONContent(scheme) })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Fingerprint = idemhttp.JSONContent(scheme) })
 	h := createdHandler()
 	wantReplay(t, post(m.Wrap(h), "/orders", `{"a":1,"b":2}`), false)
 	wantReplay(t, post(m.Wrap(h), "/orders", ` {"b": 2.0, "a": 1}`), true)
@@ -181,7 +184,7 @@ func TestJSONContentIgnoresMemberOrderAndFormatting(t *testing.T) {
 
 func TestStripeModeReplaysServerErrorsAndUsesStripesErrors(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Stripe = true })
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Stripe = true })
 	h := fixedResponseHandler(http.StatusInternalServerError, "boom")
 	wantStatus(t, post(m.Wrap(h), "/charges", "x"), http.StatusInternalServerError)
 	again := post(m.Wrap(h), "/charges", "x")
@@ -209,7 +212,7 @@ func TestConcurrentRequestsRunOnce(t *testing.T) {
 	for _, wait := range []time.Duration{0, waitMax} {
 		t.Run("wait "+wait.String(), func(t *testing.T) {
 			t.Parallel()
-			m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Wait = wait })
+			m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Wait = wait })
 			others := make(chan struct{}, callers)
 			h := &countingHandler{}
 			h.handle = func(w http.ResponseWriter, _ *http.Request) {
@@ -292,7 +295,7 @@ func recoverFrom(f func()) (value any) {
 func TestRequestOlderThanTheWindowIsRejected(t *testing.T) {
 	t.Parallel()
 	var srv *warifutest.Server
-	m, srv := newMiddlewareAndServer(t, func(c *Config) {
+	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) {
 		c.Time = func(*http.Request, string) time.Time { return srv.Clock.Now().Add(-48 * time.Hour) }
 	})
 	h := createdHandler()
@@ -367,8 +370,8 @@ func TestSilentHandlerAfterItsDeadlineHasAnUnknownOutcome(t *testing.T) {
 		defer cancel()
 		w := post(m.Wrap(h), "/orders", "x", func(r *http.Request) { *r = *r.WithContext(ctx) })
 		wantProblem(t, w, &outcomeUnknown)
-		if !errors.Is(handled, errOutcomeUnknown) {
-			t.Errorf("handler error = %v, want errOutcomeUnknown, which leaves the key in flight", handled)
+		if !errors.Is(handled, idemhttp.ErrOutcomeUnknown) {
+			t.Errorf("handler error = %v, want ErrOutcomeUnknown, which leaves the key in flight", handled)
 		}
 	})
 }
@@ -402,30 +405,3 @@ func TestStoreOutageFailsOpenOrClosedByTheConsumersPolicy(t *testing.T) {
 		})
 	}
 }
-
-func TestNewReportsAllConfigErrorsTogether(t *testing.T) {
-	t.Parallel()
-	_, err := New(Config{
-		Consumer: "a b", Key: JSONPointer("id"), Methods: []string{"post"}, Fingerprint: JSONContent(nil).withScheme("x"),
-		Wait: time.Minute, Lease: time.Millisecond, RequestBytesMax: -1, ResponseBytesMax: 1 << 20, ServerErrors: 9,
-		AllowHeaders: []string{"set-cookie"}, DenyHeaders: []string{"a:b"}, ProblemBase: "a b",
-	})
-	if err == nil {
-		t.Fatal("New accepted an invalid configuration")
-	}
-	for _, want := range []string{
-		"Backend", "Consumer", "Principal", "Key", "Methods", "Fingerprint", "Wait", "Lease", "RequestBytesMax",
-		"ResponseBytesMax", "ServerErrors", "AllowHeaders: set-cookie", `"a:b"`, "ProblemBase",
-	} {
-		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q does not name %s", err, want)
-		}
-	}
-	for _, k := range []Extractor{Header("a b"), JSONPointer("/~2"), Composite(), Composite(Header("")), ExtractFunc(nil)} {
-		if k.check() == nil {
-			t.Errorf("the invalid extractor %+v was accepted", k)
-		}
-	}
-}
-
-func (f Fingerprint) withScheme(scheme string) Fingerprint { f.Scheme = scheme; return f }

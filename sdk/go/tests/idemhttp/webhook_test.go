@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -24,10 +24,10 @@ func hmacSignature(body []byte) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-func newShopReceiver(t *testing.T, b Backend, handle func(ctx context.Context, d Delivery) error) *Receiver {
+func newShopReceiver(t *testing.T, b idemhttp.Backend, handle func(ctx context.Context, d idemhttp.Delivery) error) *idemhttp.Receiver {
 	t.Helper()
-	v, err := NewReceiver(ReceiverConfig{
-		Backend: b, Consumer: "webhooks", ID: JSONPointer("/id"), Handle: handle,
+	v, err := idemhttp.NewReceiver(idemhttp.ReceiverConfig{
+		Backend: b, Consumer: "webhooks", ID: idemhttp.JSONPointer("/id"), Handle: handle,
 		Sender: func(r *http.Request, body []byte) (string, error) {
 			if !hmac.Equal([]byte(r.Header.Get("X-Signature")), []byte(hmacSignature(body))) {
 				return "", errors.New("wrong signature")
@@ -49,7 +49,7 @@ func responseAccepts(t *testing.T, w *httptest.ResponseRecorder, id string) (boo
 	t.Helper()
 	resp := w.Result()
 	defer func() { _ = resp.Body.Close() }()
-	return Accepted(resp, id)
+	return idemhttp.Accepted(resp, id)
 }
 
 // A duplicate gets the same confirmation as the first delivery. Other content under the same ID
@@ -58,7 +58,7 @@ func TestReceiverRunsEachDeliveryOnceAndConfirmsIt(t *testing.T) {
 	t.Parallel()
 	srv := warifutest.NewServer(t)
 	total := atomic.Int64{}
-	v := newShopReceiver(t, srv.Client(), func(_ context.Context, d Delivery) error {
+	v := newShopReceiver(t, srv.Client(), func(_ context.Context, d idemhttp.Delivery) error {
 		var order struct{ Snacks int64 }
 		if err := json.Unmarshal(d.Body, &order); err != nil {
 			return warifu.Reject(warifu.Completion{})
@@ -98,7 +98,7 @@ func TestFailedDeliveryGetsAProblemWithAcceptedFalse(t *testing.T) {
 	srv := warifutest.NewServer(t)
 	var handlerErr error
 	runs := 0
-	v := newShopReceiver(t, srv.Client(), func(context.Context, Delivery) error { runs++; return handlerErr })
+	v := newShopReceiver(t, srv.Client(), func(context.Context, idemhttp.Delivery) error { runs++; return handlerErr })
 	const body = `{"id":"o-1"}`
 	for _, c := range []struct {
 		name       string
@@ -132,7 +132,7 @@ func TestFailedDeliveryGetsAProblemWithAcceptedFalse(t *testing.T) {
 	if get.Code != http.StatusMethodNotAllowed || get.Header().Get("Allow") != http.MethodPost {
 		t.Errorf("GET: status %d, headers %v; want 405 with Allow: POST", get.Code, get.Header())
 	}
-	if _, err := NewReceiver(ReceiverConfig{}); err == nil {
+	if _, err := idemhttp.NewReceiver(idemhttp.ReceiverConfig{}); err == nil {
 		t.Error("NewReceiver accepted an empty configuration")
 	} else {
 		for _, want := range []string{"Backend", "Consumer", "Sender", "ID", "Handle"} {
@@ -142,64 +142,3 @@ func TestFailedDeliveryGetsAProblemWithAcceptedFalse(t *testing.T) {
 		}
 	}
 }
-
-// A sender calls Accepted to learn whether a response confirms its delivery, here "o-1".
-func TestAcceptedRequiresTheSameIDAndABooleanTrue(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		name   string
-		status int
-		body   string
-		ok     bool // the expected result
-		proof  bool // the body is a valid confirmation or denial, so there is no ErrNoProof
-	}{
-		{"accepted", 200, `{"id":"o-1","accepted":true}`, true, true},
-		{"accepted, with spaces, escapes and other members", 202, ` {"accepted" : true, "id" : "\u006f-1", "more": [{"accepted":false}]} `, true, true},
-		{"denied", 200, `{"id":"o-1","accepted":false}`, false, true},
-		{"denied in a problem document", 422, `{"type":"…","id":"o-1","accepted":false}`, false, true},
-		{"a status alone", 200, ``, false, false},
-		{"a page", 200, `<html>OK</html>`, false, false},
-		{"OK", 200, `"OK"`, false, false},
-		{"true", 200, `true`, false, false},
-		{"an empty object", 200, `{}`, false, false},
-		{"no ID", 200, `{"accepted":true}`, false, false},
-		{"another ID", 200, `{"id":"o-2","accepted":true}`, false, false},
-		{"denial of another ID", 200, `{"id":"o-2","accepted":false}`, false, false},
-		{"ID in another case", 200, `{"id":"O-1","accepted":true}`, false, false},
-		{"a longer ID", 200, `{"id":"o-10","accepted":true}`, false, false},
-		{"numeric ID", 200, `{"id":1,"accepted":true}`, false, false},
-		{"a list", 200, `[{"id":"o-1","accepted":true}]`, false, false},
-		{"nested", 200, `{"data":{"id":"o-1","accepted":true}}`, false, false},
-		{"true as a string", 200, `{"id":"o-1","accepted":"true"}`, false, false},
-		{"1 for true", 200, `{"id":"o-1","accepted":1}`, false, false},
-		{"null", 200, `{"id":"o-1","accepted":null}`, false, false},
-		{"no accepted member", 200, `{"id":"o-1"}`, false, false},
-		{"capitalized accepted member", 200, `{"id":"o-1","Accepted":true}`, false, false},
-		{"capitalized id member", 200, `{"ID":"o-1","accepted":true}`, false, false},
-		{"two accepted members", 200, `{"id":"o-1","accepted":false,"accepted":true}`, false, false},
-		{"two IDs", 200, `{"id":"o-2","id":"o-1","accepted":true}`, false, false},
-		{"trailing document", 200, `{"id":"o-1","accepted":true}{"id":"o-1","accepted":false}`, false, false},
-		{"cut off", 200, `{"id":"o-1","accepted":true`, false, false},
-		{"a server error", 500, `{"id":"o-1","accepted":true}`, false, false},
-		{"a redirect", 302, `{"id":"o-1","accepted":true}`, false, false},
-		{"oversized", 200, `{"id":"o-1","accepted":true` + strings.Repeat(" ", confirmationBytesMax) + `}`, false, false},
-	} {
-		resp := &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.body))}
-		ok, err := Accepted(resp, "o-1")
-		if ok != c.ok || errors.Is(err, ErrNoProof) == c.proof {
-			t.Errorf("%s: Accepted = %t, %v; want %t with ErrNoProof = %t", c.name, ok, err, c.ok, !c.proof)
-		}
-	}
-	none := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(`{"id":"","accepted":true}`))}
-	if ok, err := Accepted(none, ""); ok || err == nil {
-		t.Error("a delivery without an ID is accepted")
-	}
-	broken := &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(io.MultiReader(strings.NewReader(`{"id":"o-1","accepted":true}`), brokenReader{}))}
-	if ok, err := Accepted(broken, "o-1"); ok || !errors.Is(err, ErrNoProof) {
-		t.Errorf("read error: Accepted = %t, %v; want ErrNoProof", ok, err)
-	}
-}
-
-type brokenReader struct{}
-
-func (brokenReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -43,7 +44,7 @@ func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Wait = waitMax })
+				m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Wait = waitMax })
 				srv.Clock.Run()
 				srv.Unavailable(1000, warifutest.CallExtend)
 				srv.Slow(1, 2*time.Second, warifutest.CallClaim) // an early retry is sent before the handler starts
@@ -56,7 +57,7 @@ func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 				first.Wait()
 				wantReplay(t, post(m.Wrap(h), "/", ""), true)
 				wantRuns(t, h, c.runs)
-				if n := len(m.backend.mu.keys); n != 0 {
+				if n := idemhttp.TrackedKeys(m); n != 0 {
 					t.Errorf("%d keys are still tracked, want 0", n)
 				}
 			})
@@ -67,15 +68,16 @@ func TestRetryDoesNotRunBesideAHandlerThatLostItsLease(t *testing.T) {
 // The first run loses its lease and hangs. It blocks retries for overdueMax, counted from the first.
 func TestHungHandlerBlocksRetriesForALimitedTime(t *testing.T) {
 	t.Parallel()
+	const overdueMax = 15 * time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		srv := warifutest.NewServer(t)
 		srv.Clock.Run()
 		srv.Unavailable(1000, warifutest.CallExtend)
 		h := slowOnce(overdueMax+2*time.Minute, http.StatusOK)
-		v, err := NewReceiver(ReceiverConfig{
-			Backend: srv.Client(), Consumer: consumer, ID: Header(headerKey),
+		v, err := idemhttp.NewReceiver(idemhttp.ReceiverConfig{
+			Backend: srv.Client(), Consumer: consumer, ID: idemhttp.Header(headerKey),
 			Sender: func(*http.Request, []byte) (string, error) { return "sender", nil },
-			Handle: func(context.Context, Delivery) error { post(h, "/", ""); return nil },
+			Handle: func(context.Context, idemhttp.Delivery) error { post(h, "/", ""); return nil },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -96,7 +98,7 @@ func TestRetryOfARunningRequestSendsNoClaim(t *testing.T) {
 	t.Parallel()
 	for _, wait := range []time.Duration{0, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			m, srv := newMiddlewareAndServer(t, func(c *Config) { c.Wait = wait })
+			m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Wait = wait })
 			h := slowOnce(20*time.Second, http.StatusCreated)
 			var first sync.WaitGroup
 			defer first.Wait()

@@ -1,7 +1,8 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -9,29 +10,33 @@ import (
 	"testing"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
+var errSignature = errors.New("wrong signature")
+
 // responder is a receiver whose handler chooses the reply.
 type responder struct {
-	*Receiver
-	reply Reply
-	err   error
-	seen  []Delivery
+	*idemhttp.Receiver
+	config idemhttp.ReceiverConfig
+	reply  idemhttp.Reply
+	err    error
+	seen   []idemhttp.Delivery
 }
 
-func newResponder(t *testing.T, b Backend, change func(*ReceiverConfig)) *responder {
+func newResponder(t *testing.T, b idemhttp.Backend, change func(*idemhttp.ReceiverConfig)) *responder {
 	t.Helper()
-	r := &responder{reply: Reply{ContentType: "text/plain", Body: []byte("done")}}
-	c := ReceiverConfig{
-		Backend: b, Consumer: consumer, ID: FormField("Sid"), Logger: slog.New(slog.DiscardHandler),
+	r := &responder{reply: idemhttp.Reply{ContentType: "text/plain", Body: []byte("done")}}
+	c := idemhttp.ReceiverConfig{
+		Backend: b, Consumer: consumer, ID: idemhttp.FormField("Sid"), Logger: slog.New(slog.DiscardHandler),
 		Sender: func(r *http.Request, _ []byte) (string, error) {
 			if r.Header.Get("X-Forged") != "" {
 				return "", errSignature
 			}
 			return "sender", nil
 		},
-		Respond: func(_ context.Context, d Delivery) (Reply, error) {
+		Respond: func(_ context.Context, d idemhttp.Delivery) (idemhttp.Reply, error) {
 			r.seen = append(r.seen, d)
 			return r.reply, r.err
 		},
@@ -39,8 +44,9 @@ func newResponder(t *testing.T, b Backend, change func(*ReceiverConfig)) *respon
 	if change != nil {
 		change(&c)
 	}
+	r.config = c
 	var err error
-	if r.Receiver, err = NewReceiver(c); err != nil {
+	if r.Receiver, err = idemhttp.NewReceiver(c); err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -57,14 +63,14 @@ func (r *responder) want(t *testing.T, status int, body string, runs int) http.H
 }
 
 // extractorOf reads the ID from the fields: JSON pointers if they start with "/", else form fields.
-func extractorOf(fields []string) Extractor {
+func extractorOf(fields []string) idemhttp.Extractor {
 	switch {
 	case len(fields) > 1:
-		return Composite(extractorOf(fields[:1]), extractorOf(fields[1:]))
+		return idemhttp.Composite(extractorOf(fields[:1]), extractorOf(fields[1:]))
 	case strings.HasPrefix(fields[0], "/"):
-		return JSONPointer(fields[0])
+		return idemhttp.JSONPointer(fields[0])
 	}
-	return FormField(fields[0])
+	return idemhttp.FormField(fields[0])
 }
 
 func TestDeliveryIDsMatchTheVectors(t *testing.T) {
@@ -74,8 +80,8 @@ func TestDeliveryIDsMatchTheVectors(t *testing.T) {
 	for _, v := range readWebhookVectors(t).IDs {
 		t.Run(v.Name, func(t *testing.T) {
 			for _, optional := range []bool{false, true} {
-				r := newResponder(t, client, func(c *ReceiverConfig) {
-					c.ID, c.Optional, c.Fingerprint = extractorOf(v.Fields), optional, IDOnly()
+				r := newResponder(t, client, func(c *idemhttp.ReceiverConfig) {
+					c.ID, c.Optional, c.Fingerprint = extractorOf(v.Fields), optional, idemhttp.IDOnly()
 				})
 				w := post(r, "/hooks", v.Body, withHeader("Content-Type", v.Type))
 				// A vector's Problem applies, except that an optional ID may be absent (NoID).
@@ -95,13 +101,13 @@ func TestRepliesAreStoredAsInTheVectors(t *testing.T) {
 		t.Run(v.Name, func(t *testing.T) {
 			client := warifutest.NewServer(t).Client()
 			r := newResponder(t, client, nil)
-			r.reply = Reply{Status: v.Reply.Status, ContentType: v.Reply.Type, Body: []byte(v.Reply.Body)}
+			r.reply = idemhttp.Reply{Status: v.Reply.Status, ContentType: v.Reply.Type, Body: []byte(v.Reply.Body)}
 			for range 2 {
 				if got := r.want(t, v.Status, v.Reply.Body, 1).Get("Content-Type"); got != v.Type {
 					t.Errorf("content type %q, want %q", got, v.Type)
 				}
 			}
-			record, err := client.Lookup(t.Context(), consumer, EventID("sender", "", "", "SM1"))
+			record, err := client.Lookup(t.Context(), consumer, idemhttp.EventID("sender", "", "", "SM1"))
 			if s := record.Stored; err != nil || string(s.Body) != v.Reply.Body || s.ContentType != v.Type || !maps.Equal(s.Metadata, v.Metadata) {
 				t.Errorf("stored result = %+v, %v; want the vector's body, content type and metadata", s, err)
 			}
@@ -116,7 +122,7 @@ func TestOnlyASuccessfulReplyIsStored(t *testing.T) {
 		r.reply.Status = status
 		r.want(t, status, "done", i+1)
 	}
-	r.reply = Reply{Body: []byte("other")}
+	r.reply = idemhttp.Reply{Body: []byte("other")}
 	r.want(t, http.StatusOK, "done", 4)
 }
 
@@ -138,8 +144,8 @@ func TestASuccessThatIsNotStoredIsNotSent(t *testing.T) {
 func TestAnOversizedReplyIsSentOnce(t *testing.T) {
 	t.Parallel()
 	r := newResponder(t, warifutest.NewServer(t).Client(), nil)
-	large := strings.Repeat("x", responseBytesDefault+1)
-	r.reply = Reply{Status: http.StatusCreated, ContentType: "text/xml", Body: []byte(large)}
+	large := strings.Repeat("x", 256<<10+1) // over a consumer's default result limit
+	r.reply = idemhttp.Reply{Status: http.StatusCreated, ContentType: "text/xml", Body: []byte(large)}
 	r.want(t, http.StatusCreated, large, 1)
 	if h := r.want(t, http.StatusCreated, "", 1); h.Get(headerOmitted) != "TOO_LARGE" || h.Get("Content-Type") != "" {
 		t.Errorf("replayed headers = %v, want the body marked TOO_LARGE and no Content-Type", h)
@@ -152,8 +158,8 @@ func TestARecordWithoutAReplyGetsTheConfirmation(t *testing.T) {
 	t.Parallel()
 	client := warifutest.NewServer(t).Client()
 	const confirmation = `{"id":"SM1","accepted":true}`
-	newResponder(t, client, func(c *ReceiverConfig) {
-		c.Respond, c.Handle = nil, func(context.Context, Delivery) error { return nil }
+	newResponder(t, client, func(c *idemhttp.ReceiverConfig) {
+		c.Respond, c.Handle = nil, func(context.Context, idemhttp.Delivery) error { return nil }
 	}).want(t, http.StatusOK, confirmation, 0)
 	newResponder(t, client, nil).want(t, http.StatusOK, confirmation, 0)
 
@@ -180,7 +186,7 @@ func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
 		t.Error("the request was claimed")
 		return warifu.Result{}, warifu.ErrUnavailable
 	})
-	r := newResponder(t, noClaims, func(c *ReceiverConfig) { c.ID, c.Optional = FormField("Other"), true })
+	r := newResponder(t, noClaims, func(c *idemhttp.ReceiverConfig) { c.ID, c.Optional = idemhttp.FormField("Other"), true })
 	wantProblem(t, post(r, "/hooks", "Sid=SM1", withHeader("X-Forged", "1")), &callerUnknown)
 	r.want(t, http.StatusOK, "done", 1)
 	r.want(t, http.StatusOK, "done", 2)
@@ -201,7 +207,7 @@ func TestAnAuthenticRequestWithoutAnIDRunsEveryTime(t *testing.T) {
 
 func TestABadSignatureGetsTheChosenReply(t *testing.T) {
 	t.Parallel()
-	r := newResponder(t, grantAll, func(c *ReceiverConfig) { c.BadSignature = &Reply{Status: http.StatusUnauthorized} })
+	r := newResponder(t, grantAll, func(c *idemhttp.ReceiverConfig) { c.BadSignature = &idemhttp.Reply{Status: http.StatusUnauthorized} })
 	if w := post(r, "/hooks", "Sid=SM1", withHeader("X-Forged", "1")); w.Code != http.StatusUnauthorized || w.Body.Len() != 0 {
 		t.Errorf("a forgery got %d %q, want 401 without a body", w.Code, w.Body)
 	}
@@ -213,19 +219,21 @@ func TestABadSignatureGetsTheChosenReply(t *testing.T) {
 
 func TestContradictoryReceiverSettingsAreRefused(t *testing.T) {
 	t.Parallel()
-	valid := newResponder(t, completionLosingBackend(nil), nil).cfg
-	for name, change := range map[string]func(*ReceiverConfig){
-		"two handlers":            func(c *ReceiverConfig) { c.Handle = func(context.Context, Delivery) error { return nil } },
-		"no field name":           func(c *ReceiverConfig) { c.ID = FormField("") },
-		"a success for a forgery": func(c *ReceiverConfig) { c.BadSignature = &Reply{} },
-		"an invalid status":       func(c *ReceiverConfig) { c.BadSignature = &Reply{Status: 600} },
-		"a preset without IDs": func(c *ReceiverConfig) {
-			c.Sender, c.ID, c.Webhook, c.Optional = nil, Extractor{}, StripeWebhook("secret"), true
+	valid := newResponder(t, completionLosingBackend(nil), nil).config
+	for name, change := range map[string]func(*idemhttp.ReceiverConfig){
+		"two handlers": func(c *idemhttp.ReceiverConfig) {
+			c.Handle = func(context.Context, idemhttp.Delivery) error { return nil }
+		},
+		"no field name":           func(c *idemhttp.ReceiverConfig) { c.ID = idemhttp.FormField("") },
+		"a success for a forgery": func(c *idemhttp.ReceiverConfig) { c.BadSignature = &idemhttp.Reply{} },
+		"an invalid status":       func(c *idemhttp.ReceiverConfig) { c.BadSignature = &idemhttp.Reply{Status: 600} },
+		"a preset without IDs": func(c *idemhttp.ReceiverConfig) {
+			c.Sender, c.ID, c.Webhook, c.Optional = nil, idemhttp.Extractor{}, idemhttp.StripeWebhook("secret"), true
 		},
 	} {
 		c := valid
 		change(&c)
-		if _, err := NewReceiver(c); err == nil {
+		if _, err := idemhttp.NewReceiver(c); err == nil {
 			t.Errorf("%s: NewReceiver succeeded, want an error", name)
 		}
 	}

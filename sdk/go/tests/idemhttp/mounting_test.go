@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"testing/iotest"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -20,23 +21,23 @@ import (
 
 func TestInvalidWebhookConfigsAreRejected(t *testing.T) {
 	t.Parallel()
-	backend, valid := completionLosingBackend(nil), GitHubWebhook("secret")
-	handle := func(context.Context, Delivery) error { return nil }
+	backend, valid := completionLosingBackend(nil), idemhttp.GitHubWebhook("secret")
+	handle := func(context.Context, idemhttp.Delivery) error { return nil }
 	// Each webhook has a missing, empty or malformed secret.
-	for i, webhook := range []*Webhook{{}, StripeWebhook(), GitHubWebhook(""), ShopifyWebhook("a", ""), StandardWebhook("whsec_"), StandardWebhook("whpk_abc")} {
-		_, middlewareErr := New(Config{Backend: backend, Consumer: consumer, Webhook: webhook})
-		_, receiverErr := NewReceiver(ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: webhook, Handle: handle})
+	for i, webhook := range []*idemhttp.Webhook{{}, idemhttp.StripeWebhook(), idemhttp.GitHubWebhook(""), idemhttp.ShopifyWebhook("a", ""), idemhttp.StandardWebhook("whsec_"), idemhttp.StandardWebhook("whpk_abc")} {
+		_, middlewareErr := idemhttp.New(idemhttp.Config{Backend: backend, Consumer: consumer, Webhook: webhook})
+		_, receiverErr := idemhttp.NewReceiver(idemhttp.ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: webhook, Handle: handle})
 		if middlewareErr == nil || receiverErr == nil {
 			t.Errorf("webhook %d: New = %v and NewReceiver = %v, want both to fail", i, middlewareErr, receiverErr)
 		}
 	}
-	for i, c := range []Config{{Principal: principalFromAccountHeader}, {Optional: true}, {Key: Header("X-Id")}} {
+	for i, c := range []idemhttp.Config{{Principal: principalFromAccountHeader}, {Optional: true}, {Key: idemhttp.Header("X-Id")}} {
 		c.Backend, c.Consumer, c.Webhook = backend, consumer, valid
-		if _, err := New(c); err == nil {
+		if _, err := idemhttp.New(c); err == nil {
 			t.Errorf("config %d: New accepted an option that conflicts with Webhook", i)
 		}
 	}
-	if _, err := NewReceiver(ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: valid, Handle: handle, ID: Header("X-Id")}); err == nil {
+	if _, err := idemhttp.NewReceiver(idemhttp.ReceiverConfig{Backend: backend, Consumer: consumer, Webhook: valid, Handle: handle, ID: idemhttp.Header("X-Id")}); err == nil {
 		t.Error("NewReceiver accepted an ID together with Webhook")
 	}
 }
@@ -48,7 +49,7 @@ func TestResolvedWebhookIsAcknowledged(t *testing.T) {
 	backend := backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
 		return warifu.Result{Replayed: true, Accepted: true, Stored: warifu.Stored{Outcome: warifu.Rejected}}, warifu.ErrRejected
 	})
-	m := newMiddleware(t, backend, func(c *Config) { c.Principal, c.Webhook = nil, GitHubWebhook("secret") })
+	m := newMiddleware(t, backend, func(c *idemhttp.Config) { c.Principal, c.Webhook = nil, idemhttp.GitHubWebhook("secret") })
 	const signature = "sha256=117eca332f7e13ccb8e4574e4f33daa212a9231353670c2b8b4797df0bb77afa" // of "x", by openssl dgst -sha256 -hmac secret
 	wantStatus(t, post(m.Wrap(createdHandler()), "/hooks", "x", withHeader("X-GitHub-Delivery", "1"), withHeader("X-Hub-Signature-256", signature)), http.StatusOK)
 }
@@ -59,14 +60,15 @@ func TestConsumedBodyIsLoggedByDefault(t *testing.T) { // not parallel: it repla
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	m := newMiddleware(t, completionLosingBackend(nil), nil)
 	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x", func(r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }), &internal)
-	if !strings.Contains(log.String(), errBodyRead.Error()) {
-		t.Errorf("log = %q, want errBodyRead", log.String())
+	const advice = "idemhttp: an earlier middleware consumed the request body; mount idemhttp before it, or have it restore r.Body"
+	if !strings.Contains(log.String(), advice) {
+		t.Errorf("log = %q, want %q", log.String(), advice)
 	}
 }
 
 func TestClosedBodyIsASetUpError(t *testing.T) {
 	t.Parallel()
-	m := newMiddleware(t, completionLosingBackend(nil), func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) })
+	m := newMiddleware(t, completionLosingBackend(nil), func(c *idemhttp.Config) { c.Logger = slog.New(slog.DiscardHandler) })
 	closed := func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(http.ErrBodyReadAfterClose)) }
 	wantProblem(t, post(m.Wrap(createdHandler()), "/orders", "x", closed), &internal)
 }
@@ -75,7 +77,7 @@ func TestClosedBodyIsASetUpError(t *testing.T) {
 func TestKeyIsClaimedOnceAroundAnotherConsumer(t *testing.T) {
 	t.Parallel()
 	outer, srv := newMiddlewareAndServer(t, nil)
-	between := newMiddleware(t, srv.Client(), func(c *Config) { c.Consumer = "other" })
+	between := newMiddleware(t, srv.Client(), func(c *idemhttp.Config) { c.Consumer = "other" })
 	wantStatus(t, post(outer.Wrap(between.Wrap(outer.Wrap(createdHandler()))), "/orders", "x"), http.StatusCreated)
 }
 
@@ -97,7 +99,7 @@ func TestMiddlewareMountedTwiceAroundABodyReaderRunsOnce(t *testing.T) {
 // 204. Otherwise the key stays in flight, and the retry gets 409.
 func TestPanicAfterAProvablyCompleteResponseStillStoresIt(t *testing.T) {
 	t.Parallel()
-	m, _ := newMiddlewareAndServer(t, func(c *Config) { c.Logger = slog.New(slog.DiscardHandler) }, warifutest.Policy{})
+	m, _ := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Logger = slog.New(slog.DiscardHandler) }, warifutest.Policy{})
 	for i, c := range []struct {
 		header, value, body string
 		status, retry       int // the handler's status, and the one that the retry gets
@@ -128,7 +130,7 @@ func TestPanicAfterAProvablyCompleteResponseStillStoresIt(t *testing.T) {
 func TestPanicAfterRespondingRollsBack(t *testing.T) {
 	t.Parallel()
 	committed := false
-	m := newMiddleware(t, &Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
+	m := newMiddleware(t, &idemhttp.Transactional[int]{Apply: func(ctx context.Context, _ warifu.Event, run func(context.Context, int) (warifu.Completion, error)) (warifu.Result, error) {
 		_, err := run(ctx, 1)
 		committed = err == nil
 		return warifu.Result{Accepted: committed}, err

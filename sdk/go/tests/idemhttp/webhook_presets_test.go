@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"bytes"
@@ -22,6 +22,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -66,7 +67,7 @@ func (d vectorDigest) event(id string) warifu.Event {
 
 func readWebhookVectors(t *testing.T) (v webhookVectors) {
 	t.Helper()
-	text, err := os.ReadFile("../../vectors/webhooks.json")
+	text, err := os.ReadFile("../../../vectors/webhooks.json")
 	if err == nil {
 		err = json.Unmarshal(text, &v)
 	}
@@ -92,24 +93,24 @@ func eachEndpoint(t *testing.T, test func(t *testing.T, kind string)) {
 	}
 }
 
-func newEndpoint(t *testing.T, kind string, b Backend, changes ...func(*Config)) *endpoint {
+func newEndpoint(t *testing.T, kind string, b idemhttp.Backend, changes ...func(*idemhttp.Config)) *endpoint {
 	t.Helper()
 	e := &endpoint{during: func() {}}
-	c := Config{Backend: b, Consumer: consumer, Webhook: GitHubWebhook("shared"), Logger: slog.New(slog.NewTextHandler(&e.log, nil))}
+	c := idemhttp.Config{Backend: b, Consumer: consumer, Webhook: idemhttp.GitHubWebhook("shared"), Logger: slog.New(slog.NewTextHandler(&e.log, nil))}
 	for _, change := range changes {
 		change(&c)
 	}
 	run := func() { e.runs.Add(1); e.during() }
 	if kind == "middleware" {
-		m := newMiddleware(t, b, func(to *Config) { *to = c })
+		m := newMiddleware(t, b, func(to *idemhttp.Config) { *to = c })
 		e.Handler = m.Wrap(m.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { run() }))) // a second mount must change nothing
 		return e
 	}
 	var err error
-	if e.Handler, err = NewReceiver(ReceiverConfig{
+	if e.Handler, err = idemhttp.NewReceiver(idemhttp.ReceiverConfig{
 		Backend: b, Consumer: c.Consumer, Webhook: c.Webhook, Logger: c.Logger, Fingerprint: c.Fingerprint,
 		RequestBytesMax: c.RequestBytesMax, OmitKey: c.OmitKey, BodyBudget: c.BodyBudget,
-		Handle: func(context.Context, Delivery) error { run(); return nil },
+		Handle: func(context.Context, idemhttp.Delivery) error { run(); return nil },
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +207,7 @@ func TestChangedContentForTheSameHookIsRejected(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
-		e := newEndpoint(t, kind, warifutest.NewServer(t).Client(), func(c *Config) { c.Fingerprint = RawContent() })
+		e := newEndpoint(t, kind, warifutest.NewServer(t).Client(), func(c *idemhttp.Config) { c.Fingerprint = idemhttp.RawContent() })
 		e.want(t, e.postGitHub("1", "x"), http.StatusOK, 1)
 		e.want(t, e.postGitHub("1", "y"), http.StatusUnprocessableEntity, 1)
 		e.want(t, e.postGitHub("2", "y"), http.StatusOK, 2)
@@ -225,7 +226,7 @@ func TestStandardWebhookAcceptsSvixHeadersAsTheSameDelivery(t *testing.T) {
 			r.Header.Set(prefix+"-signature", "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
 		}
 	}
-	standard := func(c *Config) { c.Webhook = StandardWebhook("whsec_YWJj") }
+	standard := func(c *idemhttp.Config) { c.Webhook = idemhttp.StandardWebhook("whsec_YWJj") }
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		client := warifutest.NewServer(t).Client()
@@ -235,7 +236,7 @@ func TestStandardWebhookAcceptsSvixHeadersAsTheSameDelivery(t *testing.T) {
 		e.want(t, post(e, "/hooks", "x", signed("webhook"), withHeader("svix-id", "msg_2")), http.StatusOK, 1)
 		e.want(t, post(e, "/hooks", "x", signed("svix"), withHeader("webhook-id", "msg_2"), withHeader("X-GitHub-Hook-ID", "2")), http.StatusOK, 1)
 		e.want(t, post(e, "/hooks", "x", signed("svix"), withHeader("svix-id", "msg_2")), http.StatusForbidden, 1)
-		other := newEndpoint(t, kind, client, standard, func(c *Config) { c.Consumer = "other" })
+		other := newEndpoint(t, kind, client, standard, func(c *idemhttp.Config) { c.Consumer = "other" })
 		other.want(t, post(other, "/hooks", "x", signed("svix")), http.StatusOK, 1)
 	})
 }
@@ -258,8 +259,8 @@ func (b signedBody) signed(r *http.Request) {
 var largestBody = sync.OnceValue(func() signedBody { return newSignedBody(25 << 20) })
 
 // ignoreContent saves hashing a large body for its fingerprint.
-func ignoreContent(c *Config) {
-	c.Fingerprint = Fingerprint{Scheme: "none", Content: func(*http.Request, []byte) ([]byte, error) { return nil, nil }}
+func ignoreContent(c *idemhttp.Config) {
+	c.Fingerprint = idemhttp.Fingerprint{Scheme: "none", Content: func(*http.Request, []byte) ([]byte, error) { return nil, nil }}
 }
 
 func TestWebhookSizeLimitIsLoggedByDefault(t *testing.T) { // not parallel: it replaces the default logger
@@ -268,7 +269,7 @@ func TestWebhookSizeLimitIsLoggedByDefault(t *testing.T) { // not parallel: it r
 		t.Helper()
 		var log bytes.Buffer
 		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-		e := newEndpoint(t, kind, grantAll, ignoreContent, func(c *Config) { c.Logger = nil })
+		e := newEndpoint(t, kind, grantAll, ignoreContent, func(c *idemhttp.Config) { c.Logger = nil })
 		body := largestBody()
 		e.want(t, post(e, "/hooks", body.text, body.signed), http.StatusOK, 1)
 		tooLarge := body.text + "x"
@@ -301,26 +302,16 @@ func TestWebhookProblemLogIsRateLimited(t *testing.T) {
 	})
 }
 
-// The budget limits the memory of the bodies that all endpoints are reading. It never shrinks.
-func TestBodyBudgetHoldsFiveBodiesAndAtLeast64MiB(t *testing.T) {
-	t.Parallel()
-	budget := new(BodyBudget)
-	for _, c := range []struct{ bodyMax, want int64 }{{12 << 20, 64 << 20}, {25 << 20, 125 << 20}, {1 << 20, 125 << 20}} {
-		if got := budget.grow(c.bodyMax).mu.free; got != c.want {
-			t.Errorf("after an endpoint for %d bytes: %d bytes, want %d", c.bodyMax, got, c.want)
-		}
-	}
-}
-
 // The budget holds five bodies, and each handler takes 20s. A request waits for memory for at most 30s.
 func TestWebhookBurstWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	eachEndpoint(t, func(t *testing.T, kind string) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
+			const blockBytes = 64 << 10 // the unit in which bodies are read
 			body := strings.Repeat("x", 12*blockBytes)
-			e := newEndpoint(t, kind, grantAll, func(c *Config) {
-				c.RequestBytesMax, c.BodyBudget = int64(len(body)), &BodyBudget{bytesMin: 64 * blockBytes}
+			e := newEndpoint(t, kind, grantAll, func(c *idemhttp.Config) {
+				c.RequestBytesMax, c.BodyBudget = int64(len(body)), idemhttp.NewBodyBudget(64*blockBytes)
 			})
 			e.during = func() { time.Sleep(20 * time.Second) }
 			var accepted atomic.Int32
@@ -349,8 +340,8 @@ func TestWebhookBurstWaitsForMemory(t *testing.T) {
 func TestStalledUploadsAreEvictedForANewDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		budget := new(BodyBudget)
-		share := func(c *Config) { c.BodyBudget = budget }
+		budget := new(idemhttp.BodyBudget)
+		share := func(c *idemhttp.Config) { c.BodyBudget = budget }
 		e, other := newEndpoint(t, "receiver", grantAll, share, ignoreContent), newEndpoint(t, "middleware", grantAll, share)
 		body := largestBody().text
 		stalled, hangUp := io.Pipe()
@@ -392,7 +383,7 @@ func (r steadyReader) Read(p []byte) (int, error) {
 func TestWebhookSteadyUploadsAreNotEvicted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		e, body := newEndpoint(t, "receiver", grantAll, ignoreContent, func(c *Config) { c.RequestBytesMax = 12 << 20 }), newSignedBody(12<<20)
+		e, body := newEndpoint(t, "receiver", grantAll, ignoreContent, func(c *idemhttp.Config) { c.RequestBytesMax = 12 << 20 }), newSignedBody(12<<20)
 		var senders sync.WaitGroup
 		for range 7 {
 			senders.Go(func() {
@@ -409,8 +400,8 @@ func TestWebhookSteadyUploadsAreNotEvicted(t *testing.T) {
 func TestLargeWebhookBodiesAreFingerprintedOneAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		e := newEndpoint(t, "receiver", grantAll, func(c *Config) {
-			c.Fingerprint = Fingerprint{Scheme: "slow", Content: func(*http.Request, []byte) ([]byte, error) { time.Sleep(time.Second); return nil, nil }}
+		e := newEndpoint(t, "receiver", grantAll, func(c *idemhttp.Config) {
+			c.Fingerprint = idemhttp.Fingerprint{Scheme: "slow", Content: func(*http.Request, []byte) ([]byte, error) { time.Sleep(time.Second); return nil, nil }}
 		})
 		start := time.Now()
 		var senders sync.WaitGroup
@@ -430,7 +421,7 @@ func TestWebhookRecordNamesItsDeliveryUnlessOmitKeyIsSet(t *testing.T) {
 		t.Helper()
 		for _, reference := range []string{"d-1", ""} {
 			srv, ids := warifutest.NewServer(t), readWebhookVectors(t).GitHub[kind]
-			e := newEndpoint(t, kind, srv.Client(), func(c *Config) { c.OmitKey = reference == "" })
+			e := newEndpoint(t, kind, srv.Client(), func(c *idemhttp.Config) { c.OmitKey = reference == "" })
 			for i, id := range []string{ids.ID, ids.SecondID} {
 				var got warifu.Description
 				e.during = func() { got = srv.Lookup(consumer, id).Description }
@@ -463,7 +454,7 @@ func TestRedeliveryWithinThePresetsWindowDoesNotRunAgain(t *testing.T) {
 // A retention shorter than the sender's retry period is an error that ends with the command to fix it.
 func TestCheckRetentionMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	presets := map[string]*Webhook{"stripe": StripeWebhook(), "github": GitHubWebhook(), "shopify": ShopifyWebhook(), "standard": StandardWebhook()}
+	presets := map[string]*idemhttp.Webhook{"stripe": idemhttp.StripeWebhook(), "github": idemhttp.GitHubWebhook(), "shopify": idemhttp.ShopifyWebhook(), "standard": idemhttp.StandardWebhook()}
 	for _, c := range readWebhookVectors(t).Retention {
 		err := presets[c.Preset].CheckRetention(warifu.Policy{
 			Consumer: consumer, Version: "1", Declared: c.Declared,
@@ -476,7 +467,7 @@ func TestCheckRetentionMatchesTheSharedVectors(t *testing.T) {
 }
 
 type policyBackend struct {
-	Backend
+	idemhttp.Backend
 	policy func(context.Context) (warifu.Policy, error)
 }
 

@@ -1,4 +1,4 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/warifu/warifu/sdk/go/digest"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 )
 
 type (
@@ -28,7 +28,7 @@ type echoService struct {
 	runs atomic.Int32
 }
 
-func newEchoService(t *testing.T, change func(*Config)) *echoService {
+func newEchoService(t *testing.T, change func(*idemhttp.Config)) *echoService {
 	t.Helper()
 	m, _ := newMiddlewareAndServer(t, change)
 	s, mux := &echoService{}, http.NewServeMux()
@@ -83,7 +83,7 @@ func TestGRPCCallsAreRefusedUnlessKeylessAndOptional(t *testing.T) {
 		s := newEchoService(t, nil)
 		s.want(t, s.pay(t, "k1", nil, protocol), connect.CodeUnimplemented, &rpcUnsupported, 0)
 		s.want(t, s.pay(t, "", nil, protocol), connect.CodeUnimplemented, &rpcUnsupported, 0)
-		s = newEchoService(t, func(c *Config) { c.Optional = true })
+		s = newEchoService(t, func(c *idemhttp.Config) { c.Optional = true })
 		s.want(t, s.pay(t, "k1", nil, protocol), connect.CodeUnimplemented, &rpcUnsupported, 0)
 		s.want(t, s.pay(t, "", nil, protocol), 0, nil, 1)
 	}
@@ -91,7 +91,7 @@ func TestGRPCCallsAreRefusedUnlessKeylessAndOptional(t *testing.T) {
 
 func TestOpenStreamIsRefusedWithoutReadingIt(t *testing.T) {
 	t.Parallel()
-	s := newEchoService(t, func(c *Config) { c.Optional, c.Key = true, JSONPointer("/id") })
+	s := newEchoService(t, func(c *idemhttp.Config) { c.Optional, c.Key = true, idemhttp.JSONPointer("/id") })
 	for _, protocol := range []connect.ClientOption{connect.WithProtoJSON(), connect.WithGRPC()} {
 		stream := connect.NewClient[structpb.Struct, structpb.Struct](s.Client(), s.URL+"/s.S/Chat", protocol).CallBidiStream(t.Context())
 		_ = stream.Send(&structpb.Struct{}) // Receive returns the error
@@ -118,7 +118,7 @@ func TestUnaryConnectRetryIsReplayedWhateverItsMapOrder(t *testing.T) {
 // NotFound is replayed, ResourceExhausted runs again, and Canceled leaves the key in flight.
 func TestUnaryConnectErrorCodeDecidesWhetherARetryRuns(t *testing.T) {
 	t.Parallel()
-	s := newEchoService(t, func(c *Config) { c.ResponseBytesMax, c.RequestBytesMax = 200, 1000 })
+	s := newEchoService(t, func(c *idemhttp.Config) { c.ResponseBytesMax, c.RequestBytesMax = 200, 1000 })
 	fail := func(code connect.Code) error { return s.pay(t, code.String(), map[string]any{"fail": int(code)}) }
 	s.want(t, s.pay(t, "", nil), connect.CodeInvalidArgument, &keyMissing, 0)
 	s.want(t, fail(connect.CodeNotFound), connect.CodeNotFound, nil, 1)
@@ -141,27 +141,9 @@ func TestUnaryConnectErrorCodeDecidesWhetherARetryRuns(t *testing.T) {
 // A stored record may have only the raw fingerprint.
 func TestProtoRequestReplaysARecordWithARawFingerprint(t *testing.T) {
 	t.Parallel()
-	raw, srv := newMiddlewareAndServer(t, func(c *Config) { c.Fingerprint = RawContent() })
+	raw, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.Fingerprint = idemhttp.RawContent() })
 	h, proto := createdHandler(), withHeader("Content-Type", "application/proto")
 	wantReplay(t, post(raw.Wrap(h), "/s.S/Pay", "\x08\x01", proto), false)
 	wantReplay(t, post(newMiddleware(t, srv.Client(), nil).Wrap(h), "/s.S/Pay", "\x08\x01", proto), true)
 	wantRuns(t, h, 1)
-}
-
-func TestCanonicalProtoMatchesTheSharedVectors(t *testing.T) {
-	t.Parallel()
-	vectors := readJSON[struct {
-		Format int
-		Cases  []struct{ Name, Body, Canonical string }
-	}](t, "../../vectors/http-proto.json")
-	if vectors.Format != 1 || len(vectors.Cases) == 0 {
-		t.Fatalf("format %d with %d cases, want format 1 and some cases", vectors.Format, len(vectors.Cases))
-	}
-	for _, v := range vectors.Cases {
-		body, bodyErr := hex.DecodeString(v.Body)
-		want, wantErr := hex.DecodeString(v.Canonical)
-		if got := canonicalProto("q", body); string(got) != digest.Key("q", string(want)) || errors.Join(bodyErr, wantErr) != nil {
-			t.Errorf("%s: canonical form = %x, want the query and %s", v.Name, got, v.Canonical)
-		}
-	}
 }

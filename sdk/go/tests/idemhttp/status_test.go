@@ -1,17 +1,16 @@
-package idemhttp
+package idemhttp_test
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 	"github.com/warifu/warifu/server/tenant"
 )
@@ -24,31 +23,31 @@ func TestResponseStatusDecidesWhetherARetryRuns(t *testing.T) {
 	const runs, replays, inFlight409 = "runs again", "is replayed", "is in flight"
 	for _, c := range []struct {
 		status int
-		policy ServerErrors
+		policy idemhttp.ServerErrors
 		retry  string
 	}{
-		{200, DefaultServerErrors, replays},
-		{204, DefaultServerErrors, replays},
-		{303, DefaultServerErrors, replays},
-		{400, DefaultServerErrors, replays},
-		{402, DefaultServerErrors, replays},
-		{404, DefaultServerErrors, replays},
-		{422, DefaultServerErrors, replays},
-		{401, DefaultServerErrors, runs},
-		{403, DefaultServerErrors, runs},
-		{409, DefaultServerErrors, runs},
-		{429, DefaultServerErrors, runs},
-		{401, ReplayServerErrors, runs},
-		{500, DefaultServerErrors, inFlight409},
-		{503, LeaveServerErrors, inFlight409},
-		{500, ReleaseServerErrors, runs},
-		{503, ReleaseServerErrors, runs},
-		{500, ReplayServerErrors, replays},
-		{599, ReplayServerErrors, replays},
+		{200, idemhttp.DefaultServerErrors, replays},
+		{204, idemhttp.DefaultServerErrors, replays},
+		{303, idemhttp.DefaultServerErrors, replays},
+		{400, idemhttp.DefaultServerErrors, replays},
+		{402, idemhttp.DefaultServerErrors, replays},
+		{404, idemhttp.DefaultServerErrors, replays},
+		{422, idemhttp.DefaultServerErrors, replays},
+		{401, idemhttp.DefaultServerErrors, runs},
+		{403, idemhttp.DefaultServerErrors, runs},
+		{409, idemhttp.DefaultServerErrors, runs},
+		{429, idemhttp.DefaultServerErrors, runs},
+		{401, idemhttp.ReplayServerErrors, runs},
+		{500, idemhttp.DefaultServerErrors, inFlight409},
+		{503, idemhttp.LeaveServerErrors, inFlight409},
+		{500, idemhttp.ReleaseServerErrors, runs},
+		{503, idemhttp.ReleaseServerErrors, runs},
+		{500, idemhttp.ReplayServerErrors, replays},
+		{599, idemhttp.ReplayServerErrors, replays},
 	} {
 		t.Run(fmt.Sprintf("%d %s", c.status, c.policy), func(t *testing.T) {
 			t.Parallel()
-			m := newMiddleware(t, client, func(cfg *Config) { cfg.ServerErrors = c.policy })
+			m := newMiddleware(t, client, func(cfg *idemhttp.Config) { cfg.ServerErrors = c.policy })
 			path := fmt.Sprintf("/%d/%s", c.status, c.policy)
 			h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(c.status) }}
 			first := post(m.Wrap(h), path, "x")
@@ -80,7 +79,7 @@ func TestRecordsOutcomeFollowsTheResponseStatus(t *testing.T) {
 		path := fmt.Sprintf("/orders/%d", status)
 		post(m.Wrap(fixedResponseHandler(status, "text")), path, "x")
 		// An operator can find the record from the key that a client reports.
-		r, err := srv.Client().Lookup(t.Context(), consumer, EventID("acme", http.MethodPost, path, "k1"))
+		r, err := srv.Client().Lookup(t.Context(), consumer, idemhttp.EventID("acme", http.MethodPost, path, "k1"))
 		if err != nil || r.Stored.Outcome != want || string(r.Stored.Body) != "text" {
 			t.Errorf("status %d: Lookup = %+v, %v; want %s with the body", status, r, err, want)
 		}
@@ -91,7 +90,7 @@ func TestReleaseLetsARetryRunAgain(t *testing.T) {
 	t.Parallel()
 	m, _ := newMiddlewareAndServer(t, nil)
 	h := &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
-		if g, ok := Grant(r.Context()); !ok || g.Fence == 0 || !Release(r.Context()) {
+		if g, ok := idemhttp.Grant(r.Context()); !ok || g.Fence == 0 || !idemhttp.Release(r.Context()) {
 			t.Error("want a grant with a fence in the handler's context, and Release to succeed")
 		}
 		w.WriteHeader(http.StatusUnprocessableEntity)
@@ -104,7 +103,7 @@ func TestReleaseLetsARetryRunAgain(t *testing.T) {
 		}
 	}
 	wantRuns(t, h, 2)
-	if _, ok := Grant(t.Context()); ok || Release(t.Context()) || Fail(t.Context(), errors.New("x")) {
+	if _, ok := idemhttp.Grant(t.Context()); ok || idemhttp.Release(t.Context()) || idemhttp.Fail(t.Context(), errors.New("x")) {
 		t.Error("Grant, Release or Fail succeeded on a context without a request")
 	}
 }
@@ -115,7 +114,7 @@ func TestFailLeavesTheKeyInFlightAndHidesASuccess(t *testing.T) {
 	m, _ := newMiddlewareAndServer(t, nil)
 	failing := func(status int) *countingHandler {
 		return &countingHandler{handle: func(w http.ResponseWriter, r *http.Request) {
-			Fail(r.Context(), errors.New("lost the database"))
+			idemhttp.Fail(r.Context(), errors.New("lost the database"))
 			w.WriteHeader(status)
 		}}
 	}
@@ -159,8 +158,13 @@ func TestBackendErrorsMapToProblemsWithoutTheirText(t *testing.T) {
 			t.Errorf("the response leaks the backend's error: %s", w.Body)
 		}
 	}
-	if p, after := problemForError(&warifu.Error{RetryAfter: 1500 * time.Millisecond}); p != &unavailable || ceilSeconds(after) != "2" {
-		t.Errorf("problem %v with retry after %s, want unavailable and 2s after rounding up", p, after)
+	m := newMiddleware(t, backendFunc(func(context.Context, warifu.Event, warifu.Handler) (warifu.Result, error) {
+		return warifu.Result{}, &warifu.Error{RetryAfter: 1500 * time.Millisecond}
+	}), nil)
+	w := post(m.Wrap(createdHandler()), "/orders", "x")
+	wantProblem(t, w, &unavailable)
+	if got := w.Header().Get("Retry-After"); got != "2" {
+		t.Errorf("Retry-After = %q, want 1.5s rounded up to 2", got)
 	}
 }
 
@@ -205,39 +209,4 @@ func TestUnreachableServerGives503WithoutRunning(t *testing.T) {
 	w := post(newMiddleware(t, client, nil).Wrap(h), "/orders", "x")
 	wantProblem(t, w, &unavailable)
 	wantRuns(t, h, 0)
-}
-
-func TestEveryProblemIsDocumentedWithItsStatus(t *testing.T) {
-	t.Parallel()
-	problems := []*problem{
-		&keyMissing, &keyInvalid, &bodyInvalid, &bodyTooLarge, &callerUnknown, &tokenInvalid, &keyReused, &hostMismatch, &inFlight,
-		&inDoubt, &tooOld, &responseGone, &outcomeUnknown, &unavailable, &internal, &rpcUnsupported,
-	}
-	source, err := os.ReadFile("problem.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n := strings.Count(string(source), "problem{slug:"); n != len(problems) {
-		t.Errorf("problem.go declares %d problems, but this test lists %d", n, len(problems))
-	}
-	page, err := os.ReadFile("PROBLEMS.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	headings := regexp.MustCompile(`(?m)^## (\S+)\n\n(\d+)`).FindAllStringSubmatch(string(page), -1)
-	described := map[string]string{}
-	for _, h := range headings {
-		described[h[1]] = h[2]
-	}
-	for _, p := range problems {
-		if described[p.slug] != fmt.Sprint(p.status) {
-			t.Errorf("%s: PROBLEMS.md gives status %q, want %d", p.slug, described[p.slug], p.status)
-		}
-		if p.stripeType == "" || p.stripeCode == "" || p.title == "" {
-			t.Errorf("%s lacks a title, a Stripe type or a Stripe code", p.slug)
-		}
-	}
-	if len(described) != len(problems) {
-		t.Errorf("PROBLEMS.md has %d headings, want one for each of %d problems", len(described), len(problems))
-	}
 }

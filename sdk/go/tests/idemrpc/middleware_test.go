@@ -29,7 +29,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// These tests need a Warifu server with faults and a clock. ../conformance tests each RPC library.
+// These tests need a Warifu server with faults and a clock. idemhttp/conformance tests each RPC library.
 
 const procedure = "/shop.Orders/Pay"
 
