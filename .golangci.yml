@@ -4,6 +4,7 @@ version: "2"
 
 run:
   timeout: 20m
+  build-tags: [whitebox]
 
 linters:
   default: none
@@ -82,6 +83,7 @@ linters:
           # Drivers and decorators know the contract and not each other.
           files: ["**/storage/pebble/*.go", "**/storage/bloom/*.go", "**/storage/observe/*.go", "**/storage/sealed/*.go", "**/storage/sqlstore/*.go", "!$test"]
           list-mode: lax
+          allow: [github.com/warifu/warifu/sdk/go/shared]
           deny:
             - { pkg: github.com/warifu/warifu/api, desc: "drivers do not know the wire" }
             - { pkg: github.com/warifu/warifu/server, desc: "drivers do not know the server" }
@@ -128,6 +130,7 @@ linters:
         server:
           files: ["**/server/**", "!**/server/journal/*.go", "!$test"]
           list-mode: lax
+          allow: [github.com/warifu/warifu/sdk/go/shared]
           deny:
             - { pkg: github.com/warifu/warifu/storage/pebble, desc: "cmd picks the driver" }
             - { pkg: github.com/warifu/warifu/storage/sqlstore, desc: "cmd picks the driver" }

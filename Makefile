@@ -14,8 +14,8 @@ NPM_FLAGS := --ignore-scripts --no-audit --no-fund --loglevel error
 no_inlining = $(foreach pattern,$(1),'-gcflags=$(pattern)=-l -dwarf=false')
 
 # Builds, tests and checks compile with the same flags and so share one build cache. The tags
-# pebblegozstd and nomsgpack leave out a C library and Gin's largest dependency. The compiler is
-# faster without debug information and with fewer garbage collections.
+# pebblegozstd and nomsgpack leave out a C library and Gin's largest dependency. The tag whitebox
+# is for sdk/gotests. The compiler is faster without debug information and with fewer garbage collections.
 export CGO_ENABLED := 0
 BUILD_FLAGS := -buildvcs=false -trimpath -tags=timetzdata,pebblegozstd,nomsgpack,whitebox -gcflags=all=-dwarf=false \
   '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
@@ -41,6 +41,11 @@ CYCLONEDX := .tools/cyclonedx-gomod-$(CYCLONEDX_VERSION)/cyclonedx-gomod
 # The linter's shared cache would return findings with another checkout's paths,
 # which the exclusions in .golangci.yml do not match.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/.tools/lint-cache
+
+# The root module requires these modules, so a go command here builds and tests them too, with one build cache.
+CORE_MODULES := api sdk/go sdk/go/warifutest sdk/go/idemhttp/idemconnect sdk/go/idemhttp/idemjwt
+# Unlike ./..., this pattern includes them.
+ALL := github.com/warifu/warifu/...
 
 # The server that tests start. internal/testbinary builds to the same path.
 TEST_BINARY := $(CURDIR)/.tools/bin/warifu
@@ -171,7 +176,7 @@ simulation: ## run the simulation's fixed seeds
 # make go-race ARGS=PACKAGE still runs one with it.
 PROCESS_PACKAGES := $(addprefix ./cmd/warifu/internal/,cli storecmd storecopy) ./cmd/warifu/reliability ./cmd/warifu/monitoring \
   ./loadtest/bench ./loadtest/peers ./loadtest/proof ./storage/sqlstore/pgtest
-RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find -tags race ./...)))
+RACE_PACKAGES = $(filter-out $(PROCESS_PACKAGES),$(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find -tags race $(ALL))))
 
 # These tests of the same packages are deterministic, and go-extended runs them with the same binary.
 REPEATED_TESTS := WorkerCrashOutcome|PausedWorker|SDKRetriesLostReplies|ManualResend|CheckerRejectsFalsified|CheckerAcceptsARecord
@@ -219,7 +224,7 @@ BROKERS := sdk/go/brokers
 BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
 
 # Echo, Gin and grpc-go have separate modules for the same reason.
-FRAMEWORK_MODULES := $(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod))
+FRAMEWORK_MODULES := $(filter-out $(CORE_MODULES),$(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod)))
 
 MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/warifu-relay $(patsubst %/go.mod,%,$(wildcard examples/*/go.mod))
 
@@ -238,7 +243,6 @@ proxy-bench: ## compare warifu proxy with a plain reverse proxy and measure its 
 broker-test: brokers relay ts-build ## test every broker adapter against local brokers (ARGS='-run WarifuOutage/go-kafka')
 	@cd $(BROKERS)/kafka && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/amqp10 && $(GO) test -vet=off ./...
-	@cd $(BROKERS)/sqslambda && $(GO) test -vet=off ./...
 	@cd cmd/warifu-relay && $(GO) test -vet=off ./...
 	@cd $(BROKERS)/conformance && $(GO) test -vet=off -count=1 -parallel 16 -timeout 30m $(ARGS)
 
@@ -536,7 +540,7 @@ fmt-check:
 
 .PHONY: mod-check
 mod-check:
-	@for module in . $(MODULES); do $(GO) -C $$module mod tidy -diff; done
+	@for module in . $(CORE_MODULES) $(MODULES); do $(GO) -C $$module mod tidy -diff; done
 
 .PHONY: lint
 lint: $(GOLANGCI)
@@ -575,10 +579,10 @@ calibrate: test-binary ## refresh the capacity planner's built-in measurement (2
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target (FUZZTIME=20s)
-	@for package in $$($(GO) list ./...); do \
+	@$(GO) list -f '{{.Dir}}' $(ALL) | while read -r package; do \
 	  for target in $$($(GO) test -list '^Fuzz' "$$package" | grep '^Fuzz' || true); do \
 	    echo "== $$package $$target"; \
-	    $(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) "$$package"; \
+	    $(GO) -C "$$package" test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) </dev/null; \
 	  done; \
 	done
 

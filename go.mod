@@ -27,13 +27,17 @@ require (
 	github.com/klauspost/compress v1.21.1
 	github.com/lmittmann/tint v1.2.1
 	github.com/mattn/go-isatty v0.0.24
-	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.75.0
 	github.com/redis/rueidis v1.0.80
 	github.com/spf13/cobra v1.10.2
 	github.com/spf13/pflag v1.1.0
+	github.com/warifu/warifu/api v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt v0.2.0
+	github.com/warifu/warifu/sdk/go/warifutest v0.2.0
 	github.com/yuin/goldmark v1.8.8
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp v1.48.0
@@ -85,6 +89,7 @@ require (
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/pandatix/go-abnf v0.5.5 // indirect
 	github.com/pkg/errors v0.9.1 // indirect
+	github.com/planetscale/vtprotobuf v0.6.2 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/rogpeppe/go-internal v1.14.1 // indirect
@@ -97,9 +102,17 @@ require (
 	golang.org/x/exp v0.0.0-20261113113407-e3970619a1a4 // indirect
 	golang.org/x/net v0.65.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20261202194610-22e8acf14972 // indirect
-	google.golang.org/grpc v1.85.0 // indirect
+	google.golang.org/grpc v1.86.0 // indirect
 	gopkg.in/yaml.v3 v3.0.1 // indirect
 	modernc.org/libc v1.80.1 // indirect
 	modernc.org/mathutil v1.7.1 // indirect
 	modernc.org/memory v1.12.1 // indirect
+)
+
+replace (
+	github.com/warifu/warifu/api => ./api
+	github.com/warifu/warifu/sdk/go => ./sdk/go
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ./sdk/go/idemhttp/idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ./sdk/go/idemhttp/idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ./sdk/go/warifutest
 )

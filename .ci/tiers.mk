@@ -1,17 +1,17 @@
 # Assigns steps and Go packages to the test tiers. The Makefile defines the steps.
 # Each argument of .ci/steps is a lane. A tier first builds what its lanes share.
 
-# make test runs every package of the root module that these two lists leave out.
+# make test runs every package of the root and core modules that these two lists leave out.
 # Benchmarks, planners and test tools:
 TOOL_PACKAGES := ./loadtest/% ./deploy/%/check ./retention/capacity% ./retention/size/measure ./storage/storagetest% \
-  ./storage/sqlstore/mitm ./storage/sqlstore/pgtest $(addprefix ./internal/,poll subprocess testbinary) \
+  ./storage/sqlstore/mitm ./storage/sqlstore/pgtest $(addprefix ./internal/,subprocess testbinary) \
   $(addprefix ./cmd/warifu/,internal/loadcmd monitoring simulation/mutants)
 # End-to-end tests, the SQL store, and the commands, whose tests each link most of the program:
 EXTENDED_PACKAGES := ./cmd/% ./storage/sqlstore% ./internal/ciscripts
 # Exceptions to the second list:
 SERVER_COMMAND_PACKAGES := $(addprefix ./cmd/warifu/,internal/config internal/daemon simulation)
 
-all_packages = $(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find ./...))
+all_packages = $(patsubst github.com/warifu/warifu/%,./%,$(shell $(GO) list -find $(ALL)))
 core_packages = $(SERVER_COMMAND_PACKAGES) $(filter-out $(TOOL_PACKAGES) $(EXTENDED_PACKAGES),$(all_packages))
 extended_packages = $(filter-out $(TOOL_PACKAGES) $(SERVER_COMMAND_PACKAGES),$(filter $(EXTENDED_PACKAGES),$(all_packages)))
 tool_packages = $(filter $(TOOL_PACKAGES),$(all_packages))
@@ -19,8 +19,8 @@ tool_packages = $(filter $(TOOL_PACKAGES),$(all_packages))
 # .ci/run uses the race detector on the packages that serve concurrent claims or run background work.
 CONCURRENT_PACKAGES := ./server $(addprefix ./server/,arbiter journal overload quota redelivery settle tenant internal/deliveries internal/traffic) \
   ./storage/bloom ./storage/pebble $(addprefix ./retention/,doubt leasejob sweep webhook) \
-  ./sdk/go $(addprefix ./sdk/go/,consumer idemhttp outbox internal/batch internal/detach internal/leases internal/resend internal/runjournal internal/streams) \
-  $(addprefix ./internal/,breaker filelog txgroup)
+  ./sdk/go $(addprefix ./sdk/go/,idemhttp shared/breaker shared/filelog internal/batch internal/detach internal/leases internal/resend internal/runjournal internal/streams) \
+  $(addprefix ./sdk/gotests/,client consumer idemhttp outbox) ./internal/txgroup
 
 # Cheapest first.
 GO_CHECKS := fmt-check workflow-check mod-check api-check gen-check lint

@@ -15,6 +15,7 @@ require (
 	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
 	github.com/warifu/warifu/sdk/go/brokers/amqp10 v0.2.0
 	github.com/warifu/warifu/sdk/go/brokers/jetstream v0.2.0
 	github.com/warifu/warifu/sdk/go/brokers/kafka v0.2.0
@@ -52,10 +53,11 @@ require (
 	github.com/nats-io/nuid v1.0.1 // indirect
 	github.com/pandatix/go-abnf v0.5.5 // indirect
 	github.com/pierrec/lz4/v4 v4.2.1 // indirect
-	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
+	github.com/planetscale/vtprotobuf v0.6.2 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.75.0 // indirect
 	github.com/prometheus/procfs v0.22.0 // indirect
+	github.com/warifu/warifu/api v0.2.0 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect
 	go.opentelemetry.io/otel/trace v1.48.0 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
@@ -68,10 +70,15 @@ require (
 
 replace (
 	github.com/warifu/warifu => ../..
+	github.com/warifu/warifu/api => ../../api
+	github.com/warifu/warifu/sdk/go => ../../sdk/go
 	github.com/warifu/warifu/sdk/go/brokers/amqp10 => ../../sdk/go/brokers/amqp10
 	github.com/warifu/warifu/sdk/go/brokers/jetstream => ../../sdk/go/brokers/jetstream
 	github.com/warifu/warifu/sdk/go/brokers/kafka => ../../sdk/go/brokers/kafka
 	github.com/warifu/warifu/sdk/go/brokers/rabbitmq => ../../sdk/go/brokers/rabbitmq
 	github.com/warifu/warifu/sdk/go/brokers/redisstream => ../../sdk/go/brokers/redisstream
 	github.com/warifu/warifu/sdk/go/brokers/sqs => ../../sdk/go/brokers/sqs
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ../../sdk/go/idemhttp/idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ../../sdk/go/idemhttp/idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ../../sdk/go/warifutest
 )

@@ -7,7 +7,8 @@ require (
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.75.0
 	github.com/prometheus/prometheus v0.317.0
-	github.com/warifu/warifu v0.0.0
+	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
 	gopkg.in/yaml.v3 v3.0.1
 )
 
@@ -26,4 +27,11 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace github.com/warifu/warifu => ../..
+replace (
+	github.com/warifu/warifu => ../..
+	github.com/warifu/warifu/api => ../../api
+	github.com/warifu/warifu/sdk/go => ../../sdk/go
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ../../sdk/go/idemhttp/idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ../../sdk/go/idemhttp/idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ../../sdk/go/warifutest
+)

@@ -70,7 +70,7 @@ for platform in "${platforms[@]}"; do
     completions/warifu.{bash,zsh,fish,ps1}
   [ "$(find "$work/warifu_$name/man" -name '*.1' -size +0 | wc -l)" -eq "$commands" ] || fail "$platform: manual pages are missing"
   check_sbom "warifu_$name.cdx.json" github.com/warifu/warifu \
-    std github.com/cockroachdb/pebble/v2 github.com/jackc/pgx/v5 connectrpc.com/connect/v2 google.golang.org/protobuf
+    std github.com/warifu/warifu/sdk/go github.com/cockroachdb/pebble/v2 github.com/jackc/pgx/v5 connectrpc.com/connect/v2 google.golang.org/protobuf
   check_sbom "warifu-relay_$name.cdx.json" github.com/warifu/warifu/cmd/warifu-relay \
     std github.com/warifu/warifu github.com/warifu/warifu/sdk/go/brokers/kafka github.com/jackc/pgx/v5
 done

@@ -3,6 +3,6 @@
 #
 #   deploy/release/sbom.sh BINARY VERSION OUTPUT
 set -euo pipefail
-# Go records the modules that the relay replaces by their relative paths, without a version.
+# Go records each module of this repository by its path from the program's module, without a version.
 cyclonedx-gomod bin -json -std -noserial -notimestamp -version "$2" "$1" |
-  sed -e 's|\.\./\.\.|github.com/warifu/warifu|g' -e "s|(devel)|$2|g" >"$3"
+  sed -e 's|\.\./\.\.|github.com/warifu/warifu|g' -e 's|\(["/]\)\./|\1github.com/warifu/warifu/|g' -e "s|(devel)|$2|g" >"$3"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tags HEAD with the version in the file VERSION, and prints the tags. It pushes nothing.
 #
-# Go finds a nested module's version by a tag that starts with its directory, so each adapter gets one.
+# Go finds a nested module's version by a tag that starts with its directory, so each module for users gets one.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 if [ -n "$(git status --porcelain)" ]; then
@@ -11,7 +11,7 @@ fi
 
 version=v$(<VERSION)
 tags=("$version")
-for module in sdk/go/*/*/go.mod; do
+for module in api/go.mod sdk/go/go.mod sdk/go/*/go.mod sdk/go/*/*/go.mod; do
   [[ $module == */conformance/go.mod ]] || tags+=("${module%go.mod}$version")
 done
 # One transaction, which fails as a whole if a tag exists.

@@ -71,10 +71,10 @@ var track = sync.OnceValue(func() error {
 	return err
 })
 
-// sources lists go.mod and the program's directories and files in this module.
+// sources lists the program's directories and files in this repository, and their go.mod files.
 // A directory's modification time reveals an added file.
 func sources() ([]string, error) {
-	const format = `{{if and .Module .Module.Main}}{{$dir := .Dir}}
+	const format = `{{if and .Module (or .Module.Main .Module.Replace)}}{{$dir := .Dir}}
 {{.Module.GoMod}}
 {{$dir}}
 {{range .GoFiles}}{{$dir}}/{{.}}

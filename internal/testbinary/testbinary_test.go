@@ -18,7 +18,7 @@ func TestSourcesIncludeEveryKindOfInputToTheBinary(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"go.mod", "cmd/warifu/main.go", "server/server.go", "storage/claim", "server/console/dist/index.html",
+		"go.mod", "sdk/go/go.mod", "sdk/go/claim.go", "cmd/warifu/main.go", "server/server.go", "storage/claim", "server/console/dist/index.html",
 	} {
 		if !slices.Contains(paths, filepath.Join(root, want)) {
 			t.Errorf("a change to %s would not invalidate cached test results", want)

@@ -35,7 +35,7 @@ func (c *dispositionCase) retryAfter() time.Duration {
 
 func dispositionCases(t *testing.T) (claims, results []dispositionCase) {
 	t.Helper()
-	text, err := os.ReadFile("../vectors/disposition.json")
+	text, err := os.ReadFile("testdata/vectors/disposition.json")
 	if err != nil {
 		t.Fatal(err)
 	}

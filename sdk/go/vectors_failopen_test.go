@@ -43,7 +43,7 @@ type failOpenVectors struct {
 
 func loadFailOpen(t *testing.T) (v failOpenVectors) {
 	t.Helper()
-	text, err := os.ReadFile("../vectors/failopen.json")
+	text, err := os.ReadFile("testdata/vectors/failopen.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,8 +32,8 @@ type importRule struct {
 var drivers = []string{"storage/pebble", "storage/sqlstore", "storage/bloom", "storage/observe"}
 
 var (
-	belowTransport = []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "internal/*", "sdk/go/internal/liveness", "sdk/go/internal/streams"}
-	notInClients   = []string{"github.com/cockroachdb/", "github.com/go-jose/", "github.com/jackc/pgx", "github.com/prometheus/", "testing"}
+	belowTransport = []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go/shared/*", "sdk/go/internal/liveness", "sdk/go/internal/streams"}
+	notInClients   = []string{"github.com/cockroachdb/", "github.com/go-jose/", "github.com/jackc/pgx", "github.com/prometheus/", "go.opentelemetry.io/otel/sdk", "testing"}
 )
 
 var importRules = []importRule{
@@ -79,7 +79,7 @@ var importRules = []importRule{
 	},
 	{
 		packages:  []string{"sdk/go", "sdk/go/*", "sdk/go/internal/*"},
-		allowed:   []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "internal/*", "sdk/go/shared/filelog/*"},
+		allowed:   []string{"api/gen/*/*", "api/gen/*/*/*", "api/stream", "sdk/go", "sdk/go/*", "sdk/go/internal/*", "sdk/go/shared/*", "sdk/go/shared/filelog/*"},
 		forbidden: notInClients,
 	},
 }

@@ -35,10 +35,11 @@ func TestTaggedGoModulesBuildAndRunForUsers(t *testing.T) {
 		app.run(t, "go", "build", "-ldflags=-s -w")
 		checkConsumer(t, app)
 	})
-	t.Run("every adapter compiles", func(t *testing.T) {
+	t.Run("every module compiles", func(t *testing.T) {
 		app := newApp(t)
 		files, err := fs.Glob(os.DirFS(taggedClone(t)), "sdk/go/*/*/go.mod")
 		must(t, err)
+		files = append(files, "sdk/go/warifutest/go.mod")
 		get, build := []string{"get"}, []string{"build"}
 		for _, file := range files {
 			if adapter := path.Join(module, path.Dir(file)); path.Base(adapter) != "conformance" { // test suites
@@ -48,12 +49,19 @@ func TestTaggedGoModulesBuildAndRunForUsers(t *testing.T) {
 		app.run(t, "go", get...)
 		app.run(t, "go", build...)
 	})
-	t.Run("go install", func(t *testing.T) {
-		bin := t.TempDir()
-		// The version is part of each package's cache key, so everything compiles again. -N -l shortens that.
-		shell{dir: bin, env: env}.withEnv("GOBIN="+bin).run(t, "go", "install",
-			"-gcflags="+module+"/...=-N -l -dwarf=false", "-ldflags=-s -w", module+"/cmd/warifu@"+tag)
-		checkCommand(t, shell{env: startServer(t, bin).ClientEnv()}, filepath.Join(bin, "warifu"))
+	t.Run("the README's program runs", func(t *testing.T) {
+		app := newApp(t)
+		_, program, _ := strings.Cut(readFile(t, filepath.Join(taggedClone(t), "README.md")), "```go\n")
+		program, _, _ = strings.Cut(program, "```")
+		writeFile(t, app.dir, "main.go", program)
+		app.run(t, "go", "mod", "tidy")
+		app.run(t, "go", "build", "-ldflags=-s -w")
+		app = app.withEnv(startServer(t, unpackArchive(t)).ClientEnv()...)
+		for _, want := range []string{"replayed false", "replayed true"} {
+			if got := app.run(t, "./app"); !strings.Contains(got, want) {
+				t.Errorf("the program printed %q, want %q", got, want)
+			}
+		}
 	})
 }
 

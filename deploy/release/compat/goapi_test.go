@@ -41,8 +41,9 @@ func apiBreaks(t *testing.T, oldDir, newDir string) []string {
 func loadAPI(t *testing.T, dir string) *types.Package {
 	t.Helper()
 	var paths []string
+	own := run(t, dir, nil, "go", "list", "-m") // as a prefix, it also selects the nested modules that this one requires
 	const importable = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}} {{.Dir}}{{end}}`
-	for line := range strings.Lines(run(t, dir, nil, "go", "list", "-f", importable, "./...")) {
+	for line := range strings.Lines(run(t, dir, nil, "go", "list", "-f", importable, own+"/...")) {
 		path, source, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if strings.HasPrefix(path+"/", module+"/sdk/go/") && !isInternal(path) && !isDeprecated(t, source) {
 			paths = append(paths, path)
@@ -55,7 +56,7 @@ func loadAPI(t *testing.T, dir string) *types.Package {
 	if packages.PrintErrors(loaded) > 0 || len(paths) == 0 {
 		t.Fatalf("cannot load the packages in %s", dir)
 	}
-	m := newMerger(run(t, dir, nil, "go", "list", "-m"))
+	m := newMerger(own)
 	for _, p := range loaded {
 		m.add(p.Types)
 	}

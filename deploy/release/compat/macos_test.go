@@ -15,7 +15,7 @@ func TestCodeAndTestsTypeCheckForMacOS(t *testing.T) {
 	loaded, err := packages.Load(&packages.Config{
 		Context: t.Context(), Dir: current.dir, Env: subprocess.Environ("GOOS=darwin", "GOARCH=arm64"), Tests: true,
 		Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
-	}, "./...")
+	}, module+"/...")
 	if err != nil || len(loaded) == 0 {
 		t.Fatalf("loaded %d packages (error %v), want at least one", len(loaded), err)
 	}

@@ -57,9 +57,17 @@ func copies(version string) []versionCopy {
 		{"deploy/helm/warifu/Chart.yaml", `(\nversion: )\S+(\n)`, version},
 		{"deploy/helm/warifu/Chart.yaml", `(\nappVersion: ")[^"]+(")`, version},
 		{"deploy/helm/warifu/Chart.yaml", `(artifacthub\.io/prerelease: ")\w+(")`, prerelease},
-		// Users ignore an adapter's replace directive, and get the root version that it requires.
+		// Users ignore a module's replace directives, and get the versions that it requires.
+		{"go.mod", goRequire, version},
+		{"sdk/go/go.mod", goRequire, version},
+		{"sdk/go/*/go.mod", goRequire, version},
 		{"sdk/go/*/*/go.mod", goRequire, version},
 		{"cmd/warifu-relay/go.mod", goRequire, version},
+		{"api/validate/go.mod", goRequire, version},
+		{"deploy/observability/go.mod", goRequire, version},
+		{"deploy/release/compat/go.mod", goRequire, version},
+		{"deploy/terraform/check/go.mod", goRequire, version},
+		{"examples/*/go.mod", goRequire, version},
 	}
 }
 

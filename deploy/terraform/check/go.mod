@@ -4,7 +4,8 @@ go 1.27.0
 
 require (
 	github.com/hashicorp/terraform-config-inspect v0.0.0-20260904064934-75d64de68c31
-	github.com/warifu/warifu v0.0.0
+	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
 	go.yaml.in/yaml/v3 v3.0.6
 )
 
@@ -23,4 +24,11 @@ require (
 	golang.org/x/tools v0.53.0 // indirect
 )
 
-replace github.com/warifu/warifu => ../../..
+replace (
+	github.com/warifu/warifu => ../../..
+	github.com/warifu/warifu/api => ../../../api
+	github.com/warifu/warifu/sdk/go => ../../../sdk/go
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ../../../sdk/go/idemhttp/idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ../../../sdk/go/idemhttp/idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ../../../sdk/go/warifutest
+)

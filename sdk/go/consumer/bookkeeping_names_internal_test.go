@@ -23,7 +23,7 @@ func TestBookkeepingEventIDsMatchTheSharedVectors(t *testing.T) {
 		Number       int
 		Names        map[string]string
 	}
-	data, err := os.ReadFile("../../vectors/consumer/bookkeeping.json")
+	data, err := os.ReadFile("../testdata/vectors/consumer/bookkeeping.json")
 	if err == nil {
 		err = json.Unmarshal(data, &v)
 	}

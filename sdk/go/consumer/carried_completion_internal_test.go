@@ -20,7 +20,7 @@ func TestCarriedCompletionHeaderMatchesTheSharedVectors(t *testing.T) {
 		}
 		Invalid []string
 	}
-	data, err := os.ReadFile("../../vectors/consumer/completions.json")
+	data, err := os.ReadFile("../testdata/vectors/consumer/completions.json")
 	if err == nil {
 		err = json.Unmarshal(data, &v)
 	}

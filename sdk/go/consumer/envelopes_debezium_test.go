@@ -23,7 +23,7 @@ func TestDebeziumIDsAndDigestsMatchTheSharedVectors(t *testing.T) {
 		Format                    int
 		Changes, Skipped, Refused []debeziumCase
 	}
-	text, err := os.ReadFile("../../vectors/debezium.json")
+	text, err := os.ReadFile("../testdata/vectors/debezium.json")
 	if err != nil {
 		t.Fatal(err)
 	}

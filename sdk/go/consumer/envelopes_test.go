@@ -32,7 +32,7 @@ func TestEnvelopePresetsMatchTheSharedVectors(t *testing.T) {
 		Valid, Invalid []envelopeCase
 		Times          []struct{ Text, Time string }
 	}
-	text, err := os.ReadFile("../../vectors/envelopes.json")
+	text, err := os.ReadFile("../testdata/vectors/envelopes.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 )
 
-// These names are for the tests in sdk/go/tests, which another module holds.
+// These names are for the tests in sdk/gotests.
 var (
 	ClaimMarker = claimMarker
 	IsRefused   = isRefused

@@ -16,7 +16,7 @@ import (
 // that a case cannot pass because a part of it was ignored.
 func loadVectors[T any](t testing.TB, file string) (cases T) {
 	t.Helper()
-	text, err := os.ReadFile("../../vectors/" + file)
+	text, err := os.ReadFile("../testdata/vectors/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 
 func TestCanonicalProtoMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../vectors/http-proto.json")
+	text, err := os.ReadFile("../testdata/vectors/http-proto.json")
 	if err != nil {
 		t.Fatal(err)
 	}

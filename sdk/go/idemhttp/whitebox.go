@@ -2,7 +2,12 @@
 
 package idemhttp
 
-// This file gives the tests in sdk/go/tests, a separate module, what the public API does not show.
+import "github.com/warifu/warifu/sdk/go/internal/idem"
+
+// This file is for the tests in sdk/gotests.
+
+// NeverStoredHeaders lists the headers that no stored response has.
+var NeverStoredHeaders = idem.NeverStoredHeaders
 
 // ErrOutcomeUnknown is the error that a backend gets from a handler whose outcome is unknown.
 var ErrOutcomeUnknown = errOutcomeUnknown

@@ -2,8 +2,18 @@
 
 package inbox
 
-// Statement returns the named PostgreSQL statement. It is for the tests in sdk/go/tests/inbox,
-// which are in another module because they need database drivers.
+import (
+	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/replication"
+)
+
+// These names are for the tests in sdk/gotests.
+var (
+	AddAttempt     = attempts.Add
+	ErrUnconfirmed = replication.ErrUnconfirmed
+)
+
+// Statement returns the named PostgreSQL statement.
 func Statement(name string) string {
 	return table.ReadStatement("sql/postgres/queries/" + name + ".sql")
 }

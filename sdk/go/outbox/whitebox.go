@@ -9,8 +9,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// This file is for the tests in sdk/go/tests/outbox, which are in another module because they need
-// database drivers. It lets them run a relay one step at a time, on a clock that they control.
+// This file is for the tests in sdk/gotests.
 
 // The unexported functions and methods of the same names.
 var (

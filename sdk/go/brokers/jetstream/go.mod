@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
 )
 
 require (
@@ -14,7 +14,8 @@ require (
 	github.com/klauspost/compress v1.21.1 // indirect
 	github.com/nats-io/nkeys v0.4.16 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect
-	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
+	github.com/planetscale/vtprotobuf v0.6.2 // indirect
+	github.com/warifu/warifu/api v0.2.0 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect
 	go.opentelemetry.io/otel/trace v1.48.0 // indirect
 	golang.org/x/crypto v0.61.0 // indirect
@@ -23,4 +24,7 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace github.com/warifu/warifu => ../../../..
+replace (
+	github.com/warifu/warifu/api => ../../../../api
+	github.com/warifu/warifu/sdk/go => ../..
+)

@@ -12,6 +12,8 @@ require (
 	github.com/slack-go/slack v0.36.0
 	github.com/twilio/twilio-go v1.33.1
 	github.com/warifu/warifu v0.2.0
+	github.com/warifu/warifu/sdk/go v0.2.0
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect v0.2.0
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho v0.2.0
 	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 v0.2.0
 	github.com/warifu/warifu/sdk/go/idemhttp/idemgin v0.2.0
@@ -46,13 +48,14 @@ require (
 	github.com/modern-go/reflect2 v1.0.2 // indirect
 	github.com/pelletier/go-toml/v2 v2.2.4 // indirect
 	github.com/pkg/errors v0.9.1 // indirect
-	github.com/planetscale/vtprotobuf v0.6.1-0.20240319094008-0393e58bdf10 // indirect
+	github.com/planetscale/vtprotobuf v0.6.2 // indirect
 	github.com/quic-go/qpack v0.6.0 // indirect
 	github.com/quic-go/quic-go v0.60.0 // indirect
 	github.com/twitchyliquid64/golang-asm v0.15.1 // indirect
 	github.com/ugorji/go/codec v1.3.1 // indirect
 	github.com/valyala/bytebufferpool v1.0.0 // indirect
 	github.com/valyala/fasttemplate v1.2.2 // indirect
+	github.com/warifu/warifu/api v0.2.0 // indirect
 	go.mongodb.org/mongo-driver/v2 v2.5.0 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect
 	go.opentelemetry.io/otel/trace v1.48.0 // indirect
@@ -65,12 +68,15 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace github.com/warifu/warifu => ../../../..
-
-replace github.com/warifu/warifu/sdk/go/idemhttp/idemecho => ../idemecho
-
-replace github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 => ../idemecho5
-
-replace github.com/warifu/warifu/sdk/go/idemhttp/idemgin => ../idemgin
-
-replace github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc => ../idemgrpc
+replace (
+	github.com/warifu/warifu => ../../../..
+	github.com/warifu/warifu/api => ../../../../api
+	github.com/warifu/warifu/sdk/go => ../..
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ../idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemecho => ../idemecho
+	github.com/warifu/warifu/sdk/go/idemhttp/idemecho5 => ../idemecho5
+	github.com/warifu/warifu/sdk/go/idemhttp/idemgin => ../idemgin
+	github.com/warifu/warifu/sdk/go/idemhttp/idemgrpc => ../idemgrpc
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ../idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ../../warifutest
+)

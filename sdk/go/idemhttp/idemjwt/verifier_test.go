@@ -98,7 +98,7 @@ func TestPrincipalsMatchTheSharedVectors(t *testing.T) {
 			Payload         claims
 		}
 	}
-	if err := json.Unmarshal(must(os.ReadFile("../../../vectors/jwt.json")), &vectors); err != nil || len(vectors.Cases) == 0 {
+	if err := json.Unmarshal(must(os.ReadFile("testdata/jwt.json")), &vectors); err != nil || len(vectors.Cases) == 0 {
 		t.Fatalf("no cases: %v", err)
 	}
 	for _, c := range vectors.Cases {

@@ -17,7 +17,7 @@ func TestScheduleHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 		Valid               []struct{ Header, Encoded string }
 		Invalid             []string
 	}
-	data, err := os.ReadFile("../../../vectors/schedules.json")
+	data, err := os.ReadFile("../../testdata/vectors/schedules.json")
 	if err == nil {
 		decoder := json.NewDecoder(bytes.NewReader(data))
 		decoder.DisallowUnknownFields()

@@ -13,7 +13,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "replace the expected effects in sdk/vectors/consumer")
 
-const vectorsDir = "../../../vectors/consumer"
+const vectorsDir = "../../testdata/vectors/consumer"
 
 // transition is a step without its details.
 type transition struct {
@@ -103,7 +103,7 @@ func TestDiagramHasEveryPhaseAndOnlyRealTransitions(t *testing.T) {
 	for _, path := range traceFiles(t) {
 		runTraces(readLines(t, path), func(step transition) { traced[name(step.from)+" --> "+name(step.to)] = true })
 	}
-	page := strings.ToLower(strings.Join(readLines(t, "../../../../ARCHITECTURE.md"), "\n"))
+	page := strings.ToLower(strings.Join(readLines(t, "../../testdata/architecture"), "\n"))
 	_, diagram, _ := strings.Cut(page, "## the consumer loop")
 	for line := range strings.Lines(diagram) {
 		if arrow, _, _ := strings.Cut(strings.TrimSpace(line), ":"); strings.Contains(arrow, "-->") && !traced[arrow] {

@@ -14,7 +14,7 @@ import (
 // original's event ID, digests and time to that copy.
 func TestIdentityHeaderRoundTripsAsInTheSharedVectors(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../../../vectors/identity.json")
+	text, err := os.ReadFile("../../testdata/vectors/identity.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -82,7 +82,7 @@ func (w *worker) run(t *testing.T, message, end string, fields []string) string 
 // outage that pauses the worker. Each line of a trace is "message event fields -> expected result".
 func TestStepClassifiesFailuresAsInTheSharedTraces(t *testing.T) {
 	t.Parallel()
-	data, err := os.ReadFile("../../../vectors/consumer/outage.txt")
+	data, err := os.ReadFile("../../testdata/vectors/consumer/outage.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,14 +2,8 @@
 
 package runjournal
 
-// These names are for the tests in sdk/go/tests, which another module holds.
-const (
-	ConsumerBytesMax = consumerBytesMax
-	EventBytesMax    = eventBytesMax
-	DigestsMax       = digestsMax
-	ValueBytesMax    = valueBytesMax
-	BodyBytesMax     = bodyBytesMax
-	TypeBytesMax     = typeBytesMax
-	MetadataMax      = metadataMax
-	MetadataBytesMax = metadataBytesMax
-)
+// Limits has the size limit of each field of a run, for the tests in sdk/gotests.
+var Limits = map[string]int{
+	"consumer": consumerBytesMax, "event ID": eventBytesMax, "digests": digestsMax, "digest": valueBytesMax, "result": bodyBytesMax,
+	"content type": typeBytesMax, "metadata entries": metadataMax, "metadata": metadataBytesMax,
+}

@@ -12,7 +12,7 @@ const Number = "0.2.0"
 
 // Binary returns the version that a program reports: vX.Y.Z for a release, and otherwise
 // vX.Y.Z+dev followed by the commit, if it is known. linked is the output of
-// deploy/release/version.sh, or empty after a plain go build or go install.
+// deploy/release/version.sh, or empty after a plain go build.
 func Binary(linked string) string {
 	if linked != "" {
 		return linked

@@ -16,7 +16,7 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-const vectorsDir = "../../../vectors/consumer"
+const vectorsDir = "../../vectors/consumer"
 
 // workerVectors are the cases that all SDKs share. Row names the row of the reference that a case
 // covers, and Adapter is a warning that the broker's adapter reports.
@@ -154,7 +154,7 @@ func TestEveryRowOfTheReferenceHasAVector(t *testing.T) {
 			}
 		}
 	}
-	lines := strings.Split(string(readFile(t, "../../../../docs/reference/consumer-loop.md")), "\n")
+	lines := strings.Split(string(readFile(t, "../../../docs/reference/consumer-loop.md")), "\n")
 	for i, line := range lines {
 		if strings.HasPrefix(line, "| ") && !strings.HasPrefix(lines[i+1], "|-") {
 			row, _, _ := strings.Cut(line[2:], " | ")

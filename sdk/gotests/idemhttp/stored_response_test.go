@@ -11,14 +11,13 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
-	"github.com/warifu/warifu/sdk/go/internal/idem"
 )
 
 func TestCookiesAndHopByHopAndDeniedHeadersAreNotStored(t *testing.T) {
 	t.Parallel()
 	m, srv := newMiddlewareAndServer(t, func(c *idemhttp.Config) { c.DenyHeaders = []string{"x-request-id"} })
 	h := &countingHandler{handle: func(w http.ResponseWriter, _ *http.Request) {
-		for _, name := range slices.Concat(idem.NeverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
+		for _, name := range slices.Concat(idemhttp.NeverStoredHeaders, []string{"X-Request-Id", "X-Hop", headerReplayed, headerExpires}) {
 			w.Header().Set(name, "secret")
 		}
 		w.Header().Del("Content-Length")

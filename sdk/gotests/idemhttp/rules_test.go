@@ -72,7 +72,7 @@ func readJSON[T any](t *testing.T, path string) (value T) {
 
 func readRules(t *testing.T) ruleVectors {
 	t.Helper()
-	r := readJSON[ruleVectors](t, "../../../vectors/http-rules.json")
+	r := readJSON[ruleVectors](t, "../../vectors/http-rules.json")
 	if r.Format != 1 {
 		t.Fatalf("unknown format %d", r.Format)
 	}

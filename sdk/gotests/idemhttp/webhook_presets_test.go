@@ -67,7 +67,7 @@ func (d vectorDigest) event(id string) warifu.Event {
 
 func readWebhookVectors(t *testing.T) (v webhookVectors) {
 	t.Helper()
-	text, err := os.ReadFile("../../../vectors/webhooks.json")
+	text, err := os.ReadFile("../../vectors/webhooks.json")
 	if err == nil {
 		err = json.Unmarshal(text, &v)
 	}

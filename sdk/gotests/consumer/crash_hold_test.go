@@ -11,7 +11,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/digest"
-	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
 // After three crashes, the loop parks a message (copies it to a retry queue), and gives it a last try
@@ -58,7 +58,7 @@ func runWithEachHandler(t *testing.T, test func(r *loopTest, crash func(times in
 				return r.handle(ctx, m, warifu.Grant{})
 			})
 			test(r, func(times int) {
-				if _, err := attempts.Add(r.Context(), in, db, "orders", "a", times); err != nil {
+				if _, err := inbox.AddAttempt(r.Context(), in, db, "orders", "a", times); err != nil {
 					r.Fatal(err)
 				}
 			})

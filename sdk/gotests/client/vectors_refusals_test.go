@@ -61,7 +61,7 @@ type refusalFile struct {
 
 func loadRefusalVectors(t *testing.T) refusalFile {
 	t.Helper()
-	text, err := os.ReadFile("../../../vectors/refusals.json")
+	text, err := os.ReadFile("../../vectors/refusals.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/warifu/warifu/internal/subprocess"
 	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
-	"github.com/warifu/warifu/sdk/go/internal/replication"
 	"github.com/warifu/warifu/sdk/go/outbox"
 	"github.com/warifu/warifu/sdk/go/shared/poll"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -154,7 +153,7 @@ func TestRunAcceptsOnlyReplicatedCommits(t *testing.T) {
 						if r.Accepted {
 							t.Fatalf("%s, %s: accepted without the standby", name, delivery)
 						}
-						return errors.Is(err, replication.ErrUnconfirmed) && inbox.IsRetryable(err)
+						return errors.Is(err, inbox.ErrUnconfirmed) && inbox.IsRetryable(err)
 					})
 				}
 			}
