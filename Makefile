@@ -44,8 +44,9 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/.tools/lint-cache
 
 # The root module requires these modules, so a go command here builds and tests them too, with one build cache.
 CORE_MODULES := api sdk/go sdk/go/warifutest sdk/go/idemhttp/idemconnect sdk/go/idemhttp/idemjwt
-# Unlike ./..., this pattern includes them.
-ALL := github.com/warifu/warifu/...
+# It finds their packages only by import path, so this converts each argument that starts with "./".
+by_import_path = $(patsubst ./%,github.com/warifu/warifu/%,$(1))
+ALL := $(call by_import_path,./...)
 
 # The server that tests start. internal/testbinary builds to the same path.
 TEST_BINARY := $(CURDIR)/.tools/bin/warifu
@@ -155,7 +156,7 @@ SHORT_TEST := $(GO) test -short -vet=off -timeout 15m
 
 .PHONY: go-test quick
 go-test: ## run the Go part of make test, or any package's tests that need no service (ARGS='-run TestClaim ./server')
-	@$(SHORT_TEST) $(if $(filter file,$(origin ARGS)),$(core_packages),$(ARGS))
+	@$(SHORT_TEST) $(call by_import_path,$(if $(filter file,$(origin ARGS)),$(core_packages),$(ARGS)))
 quick: go-test
 
 .PHONY: readme-test go-extended go-tools simulation
@@ -197,12 +198,12 @@ endif
 RACE_FLAGS := -race -exec 'env CGO_ENABLED=0' -gcflags='modernc.org/sqlite/lib=-l -dwarf=false -race=false'
 .PHONY: go-race
 go-race: services ## run all other Go tests with the race detector (ARGS=./server)
-	@CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -timeout 30m $(patsubst ./...,$(RACE_PACKAGES),$(ARGS))
+	@CGO_ENABLED=1 $(GO) test $(RACE_FLAGS) -vet=off -timeout 30m $(call by_import_path,$(patsubst ./...,$(RACE_PACKAGES),$(ARGS)))
 
 .PHONY: race-subset
 race-subset:
 	@.ci/install gcc
-	@CGO_ENABLED=1 $(SHORT_TEST) $(RACE_FLAGS) $(CONCURRENT_PACKAGES)
+	@CGO_ENABLED=1 $(SHORT_TEST) $(RACE_FLAGS) $(call by_import_path,$(CONCURRENT_PACKAGES))
 
 # Debian 12 has PostgreSQL 15. The tests take the newest version that they find, also in PATH.
 .PHONY: postgres-latest
@@ -544,7 +545,7 @@ mod-check:
 
 .PHONY: lint
 lint: $(GOLANGCI)
-	@.ci/lint $(GOLANGCI) deploy/release/compat $(MODULES)
+	@.ci/lint $(GOLANGCI) deploy/release/compat $(CORE_MODULES) $(MODULES)
 
 $(GOLANGCI):
 	@.ci/tool $(CURDIR)/$(@D) github.com/golangci/golangci-lint/v2/cmd/golangci-lint $(GOLANGCI_VERSION) golangci-lint

@@ -178,7 +178,7 @@ func goTestRuns(commands []string) (runs []goTestRun) {
 
 func (r goTestRun) includes(module, dir string) bool {
 	names := func(arg string) bool { return arg == "./..." || path.Join(r.module, arg) == dir }
-	return r.module == module && slices.ContainsFunc(r.args, names)
+	return r.module == module && slices.ContainsFunc(r.args, names) || slices.Contains(r.args, path.Join("github.com/warifu/warifu", dir))
 }
 
 // flagsThatHideTests maps each package with tests to the flags under which some of them may not run.

@@ -15,7 +15,7 @@ var quotedSources = map[string]struct {
 	file      string
 	minBlocks int
 }{
-	"docs/build/lambda.md":       {"sdk/go/brokers/sqslambda/handler_test.go", 1},
+	"docs/build/lambda.md":       {"sdk/go/brokers/conformance/lambda/handler_test.go", 1},
 	"docs/build/inbox.md":        {"sdk/go/sqltx/conformance/recipes_test.go", 1},
 	"docs/reference/webhooks.md": {"sdk/go/idemhttp/conformance/senders_test.go", 1},
 	"docs/reference/orms.md":     {"sdk/go/sqltx/conformance/recipes_test.go", 1},

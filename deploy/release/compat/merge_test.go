@@ -23,7 +23,10 @@ func newMerger(path string) *merger {
 	return &merger{path, types.NewPackage(path, "warifu"), map[types.Type]types.Type{}}
 }
 
-func isInternal(path string) bool { return strings.Contains(path+"/", "/internal/") }
+// isInternal also covers sdk/go/shared, which is no API either.
+func isInternal(path string) bool {
+	return strings.Contains(path+"/", "/internal/") || strings.Contains(path+"/", "/sdk/go/shared/")
+}
 
 func (m *merger) inModule(p *types.Package) bool {
 	return p != nil && strings.HasPrefix(p.Path()+"/", m.module+"/")

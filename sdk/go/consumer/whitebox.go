@@ -6,6 +6,9 @@ import (
 	"context"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 // These names are for the tests in sdk/gotests.
@@ -18,4 +21,9 @@ var (
 func WriteCrashRecord(ctx context.Context, client *warifu.Client, e warifu.Event, body []byte) error {
 	_, err := (&serviceHandler{client: client}).record(ctx, e, body)
 	return err
+}
+
+// AddAttempt changes the count of attempts that the loop keeps in an inbox.
+func AddAttempt[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, delta int) (int, error) {
+	return attempts.Add(ctx, in, db, consumer, id, delta)
 }

@@ -2,16 +2,12 @@
 
 package inbox
 
-import (
-	"github.com/warifu/warifu/sdk/go/internal/attempts"
-	"github.com/warifu/warifu/sdk/go/internal/replication"
-)
+import "github.com/warifu/warifu/sdk/go/internal/replication"
 
-// These names are for the tests in sdk/gotests.
-var (
-	AddAttempt     = attempts.Add
-	ErrUnconfirmed = replication.ErrUnconfirmed
-)
+// This file is for the tests in sdk/gotests.
+
+// ErrUnconfirmed means that a synchronous standby has not confirmed a commit.
+var ErrUnconfirmed = replication.ErrUnconfirmed
 
 // Statement returns the named PostgreSQL statement.
 func Statement(name string) string {

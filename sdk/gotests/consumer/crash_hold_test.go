@@ -58,7 +58,7 @@ func runWithEachHandler(t *testing.T, test func(r *loopTest, crash func(times in
 				return r.handle(ctx, m, warifu.Grant{})
 			})
 			test(r, func(times int) {
-				if _, err := inbox.AddAttempt(r.Context(), in, db, "orders", "a", times); err != nil {
+				if _, err := consumer.AddAttempt(r.Context(), in, db, "orders", "a", times); err != nil {
 					r.Fatal(err)
 				}
 			})

@@ -17,6 +17,7 @@ import (
 	_ "modernc.org/sqlite"             // database/sql on SQLite
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 	"github.com/warifu/warifu/storage/sqlstore/testdb"
@@ -153,7 +154,7 @@ func bind[T any](s *stockDB, db sqltx.DB[T]) {
 		return testTx{tx.Tx, tx.Commit, tx.Rollback}, err
 	}
 	s.addAttempts = func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error) {
-		return inbox.AddAttempt(ctx, in, db, "stock", id, delta)
+		return consumer.AddAttempt(ctx, in, db, "stock", id, delta)
 	}
 	s.run = func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error) {
 		if h == nil {
