@@ -11,7 +11,6 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/digest"
-	"github.com/warifu/warifu/sdk/go/inbox"
 )
 
 // After three crashes, the loop parks a message (copies it to a retry queue), and gives it a last try
