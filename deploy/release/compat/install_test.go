@@ -70,6 +70,25 @@ func TestCoreRequiresOnlyWhatItCompiles(t *testing.T) {
 	}
 }
 
+// The requirements of the SDK's own libraries count too. From v0.6.1 on, vtprotobuf requires a recent gRPC that it does not
+// compile here, which raises an application's gRPC and much of golang.org/x. The modules therefore stay on an earlier commit.
+func TestCoreLeavesAnApplicationsOtherLibrariesAlone(t *testing.T) {
+	t.Parallel()
+	app := newApplication(t, "sdk/go", "sdk/go/consumer", "sdk/go/idemhttp", "sdk/go/inbox", "sdk/go/outbox")
+	app.sh(current, strings.ReplaceAll(installSteps(t, current, "docs/build/go.md")[0], "sdk/go/brokers/kafka", ""))
+	libraries := []string{
+		"connectrpc.com/connect@v1.17.0", "github.com/go-jose/go-jose/v4@v4.0.4", "github.com/jackc/pgx/v5@v5.7.1",
+		"github.com/nats-io/nats.go@v1.37.0", "github.com/prometheus/client_golang@v1.20.5", "go.opentelemetry.io/otel/sdk@v1.31.0",
+		"golang.org/x/net@v0.28.0", "google.golang.org/grpc@v1.67.1",
+	}
+	selected := app.sh(current, "go mod edit -require "+strings.Join(libraries, " -require ")+"; go list -mod=mod -m -f '{{.Path}}@{{.Version}}' all")
+	for _, library := range libraries {
+		if !slices.Contains(strings.Fields(selected), library) {
+			t.Errorf("the SDK raises %s", library)
+		}
+	}
+}
+
 // Delete this test with the upgrade step, once the release has the SDK's module.
 func TestUpgradeStepMovesAnApplicationToTheSDKModule(t *testing.T) {
 	t.Parallel()
