@@ -218,17 +218,17 @@ linters:
       - path: ^cmd/|^loadtest/|^examples/
         linters: [gosec]
         text: G204|G304|G702|G703|G706 # their user names the command to run and the files to read
-      - path: _test\.go$|/storagetest/|/warifutest/
+      - path: _test\.go$|/storagetest/|/testseed/|/warifutest/
         linters: [forbidigo] # tests measure, and re-run themselves with variables
       - path: ^storage/pebble/|^storage/codec/|^storage/sqlstore/[a-z_]+\.go|^server/arbiter/
         linters: [gosec]
         text: G115 # codecs and counters: what is stored was bounded when it came in
-      - path: _test\.go$|/storagetest/
+      - path: _test\.go$|/storagetest/|/testseed/
         linters: [gosec, noctx, errchkjson, unparam] # a test's paths, secrets and randomness are its own
       - path: ^sdk/go/brokers/conformance/
         linters: [thelper]
         source: 'forEachTarget\(t, ' # these functions are subtests, not helpers
-      - path: ^sdk/go/
+      - path: ^sdk/go/([^s]|s[^h]) # not shared, which the server uses too
         linters: [forbidigo] # a library has no cmd: New reads WARIFU_URL and WARIFU_API_KEY, leases need the monotonic clock
         text: time\.(Now|Since|Until)|os\.Getenv
 
