@@ -319,6 +319,8 @@ func TestOnlyADeclaredRetentionIsShorterThanTheBrokers(t *testing.T) {
 	}
 	forEachTarget(t, readable, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
+		s.tuning.Consumer = s.name + "-declared"
+		check(t, s.warifu.declare(s.tuning.Consumer, "REGRANT", time.Minute, "--redelivery-window", "1d"))
 		w := s.startWorker("")
 		s.await("the warning", func() bool { return strings.Contains(w.Output(), consumer.WarnRetentionTooShort) })
 

@@ -151,9 +151,12 @@ func (w *warifuServer) start() error {
 
 // declare creates a consumer. After an expired lease, "REGRANT" grants the event again, and "HOLD"
 // leaves it to an operator.
-func (w *warifuServer) declare(consumer, onLeaseLoss string, lease time.Duration) error {
-	return run(command(w.ClientEnv(), w.binary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
-		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String()))
+func (w *warifuServer) declare(consumer, onLeaseLoss string, lease time.Duration, flags ...string) error {
+	args := []string{
+		w.binary, "consumers", "put", consumer, "--reason", "set-up", "--yes", "--timeout", "1m",
+		"--on-lease-loss", onLeaseLoss, "--lease-default", lease.String(),
+	}
+	return run(command(w.ClientEnv(), append(args, flags...)...))
 }
 
 var sharedWarifu = sync.OnceValues(func() (*warifuServer, error) {
