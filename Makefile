@@ -581,7 +581,7 @@ calibrate: test-binary ## refresh the capacity planner's built-in measurement (2
 .PHONY: fuzz
 fuzz: ## run each fuzz target (FUZZTIME=20s)
 	@$(GO) list -f '{{.Dir}}' $(ALL) | while read -r package; do \
-	  for target in $$($(GO) test -list '^Fuzz' "$$package" | grep '^Fuzz' || true); do \
+	  for target in $$($(GO) -C "$$package" test -list '^Fuzz' | grep '^Fuzz' || true); do \
 	    echo "== $$package $$target"; \
 	    $(GO) -C "$$package" test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) </dev/null; \
 	  done; \
