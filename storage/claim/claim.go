@@ -203,6 +203,9 @@ type Record struct {
 	// History encodes callers, earlier attempts and operator actions. It is opaque to drivers, and
 	// is nil if nothing was recorded. Timeline decodes it.
 	History []byte
+	// Progress encodes the crashes and the retry schedule. It is opaque to drivers, and is nil unless the
+	// record is unfinished and an attempt has failed or crashed. DecodeProgress decodes it.
+	Progress []byte
 }
 
 // Live reports whether the record's attempt holds an unexpired lease.

@@ -18,11 +18,12 @@ const (
 	TooOld
 	Unprotected
 	AttemptEnded
+	Deferred // only for a claim with a Gate
 )
 
 var decisionNames = [...]string{
 	"UNDECIDED", "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH",
-	"IN_DOUBT", "TOO_OLD", "UNPROTECTED", "ATTEMPT_ENDED",
+	"IN_DOUBT", "TOO_OLD", "UNPROTECTED", "ATTEMPT_ENDED", "DEFERRED",
 }
 
 // String returns the decision's name in the API.
@@ -41,6 +42,8 @@ type Request struct {
 	// record that has not been granted, or retried by an operator, since then yields TOO_OLD instead
 	// of a new grant.
 	Restored Time
+	// Gate, if set, defers a takeover that comes too early or finds too many crashes.
+	Gate *Gate
 	// Basis, if set, must still be current when a store writes the grant.
 	Basis *Basis
 	// Recover is the fence of an attempt in doubt whose effect the caller has looked up, or 0.
@@ -86,12 +89,13 @@ type Answer struct {
 	Attempt    uint32
 	Fence      Fence
 	Lease      time.Duration // GRANTED: remaining lease
-	RetryAfter time.Duration // IN_PROGRESS: the holder's remaining lease
+	RetryAfter time.Duration // IN_PROGRESS: the holder's remaining lease; DEFERRED: Standing.DueIn
 	ExpiresAt  Time          // 0 if there is no record
 	EndedAt    Time
 	Age        time.Duration // DUPLICATE: time since the record's ClaimedAt
 	Completion *Completion   // DUPLICATE
 	Doubt      *Doubt        // IN_DOUBT: nil if the requesting attempt cannot recover the event
+	Standing   *Standing     // DEFERRED, and GRANTED if the record has progress
 }
 
 // Step is the result of Decide: a final Answer, an Insert of a new record, or a Swap, which is a
@@ -126,7 +130,7 @@ func Decide(rec *Record, r *Request, now Time) Step {
 		if own {
 			return finalStep(Answer{Decision: AttemptEnded})
 		}
-		return regrant(TakeOver, rec, r)
+		return regrant(TakeOver, rec, r, now)
 	case InProgress:
 		return decideInProgress(rec, r, now, own)
 	case Absent, Forgotten:
@@ -161,20 +165,23 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	case rec.Policy.Hold:
 		return decideInDoubt(rec, r, now, own)
 	case own:
-		return regrant(Renew, rec, r)
+		return regrant(Renew, rec, r, now)
 	case rec.AtCap():
 		return swapStep(PutInDoubt, rec, r)
 	}
-	return regrant(TakeOver, rec, r)
+	return regrant(TakeOver, rec, r, now)
 }
 
 // regrant grants an unfinished record again. It returns TOO_OLD instead if the record predates a
 // backup restore: a later attempt may have completed the event, which would then run twice. Its
 // holder knows nothing about later attempts, so only an operator's release after the restore counts.
 // The swap applies only if the record is still the one that was checked here.
-func regrant(kind SwapKind, rec *Record, r *Request) Step {
+func regrant(kind SwapKind, rec *Record, r *Request, now Time) Step {
 	if r.Restored != 0 && rec.GrantedAt <= r.Restored && rec.retriedAt() <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})
+	}
+	if kind == TakeOver {
+		return takeOverStep(rec, r, now)
 	}
 	return swapStep(kind, rec, r)
 }
@@ -185,10 +192,14 @@ func (s *Step) Stands() bool { return !s.Insert && (s.Swap.Kind == NoSwap || s.S
 func finalStep(a Answer) Step { return Step{Answer: a} }
 
 func grant(rec *Record, now Time) Answer {
-	return Answer{
+	a := Answer{
 		Decision: Granted, Takeover: rec.Takeover, Attempt: rec.Attempt, Fence: rec.Fence,
 		Lease: rec.leaseLeft(now), ExpiresAt: rec.ExpiresAt,
 	}
+	if len(rec.Progress) > 0 {
+		a.Standing = new(rec.Standing(now))
+	}
+	return a
 }
 
 // duplicate decides a claim on a completed record. A one-shot claim that finds its own attempt and

@@ -14,6 +14,7 @@ const (
 	MetadataMax       = 16
 	MetadataBytesMax  = 4 << 10
 	ResultBytesMax    = 512 << 10 // hard cap; consumers have 256 KiB by default
+	NoteBytesMax      = 128
 	BatchItemsMax     = 500
 	BatchBytesMax     = 1 << 20
 	ReplyBodyBytesMax = 1 << 20

@@ -54,10 +54,10 @@ func (v *Verb) alreadyApplied(rec *Record) bool {
 	case ResolveComplete:
 		return rec.State == Completed && rec.Completion.Same(v.Result)
 	case ResolveRetry:
-		return rec.State == Released
+		return rec.State == Released && !rec.holdsBack()
 	case Forget:
 		return rec.State == Forgotten
-	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain, Redate:
+	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain, Redate, SaveProgress:
 	}
 	return false
 }

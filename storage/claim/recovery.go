@@ -21,7 +21,7 @@ func decideInDoubt(rec *Record, r *Request, now Time, own bool) Step {
 	case own, restored:
 		return finalStep(Answer{Decision: Doubtful})
 	case r.recovers(rec, now):
-		return swapStep(TakeOver, rec, r)
+		return takeOverStep(rec, r, now)
 	case rec.postdated(now) > 0: // the recovery delay would otherwise start only when that lease ends
 		return swapStep(Redate, rec, nil)
 	}

@@ -18,17 +18,22 @@ const (
 	RecordOwn                // store a one-shot claim's completion when its attempt already has the grant
 	PutInDoubt               // the lease expired under HOLD or at the attempt cap
 	ResolveComplete          // admin: in progress, released or in doubt -> completed
-	ResolveRetry             // admin: in progress or in doubt -> released
+	ResolveRetry             // admin: unfinished -> released, with no crashes and no schedule
 	Forget                   // admin: discard the result, so that the event can run again
 	Slide                    // a duplicate postpones a completed record's expiry
 	Retain                   // admin: apply the consumer's current redelivery window and retention
 	Redate                   // shorten a lease that was granted while the clock was wrongly set to the future
+	SaveProgress             // the owner reports a failure
 )
 
 // SetsHistory reports whether swaps of this kind replace the record's history.
 func (k SwapKind) SetsHistory() bool {
 	return k == BeginAnew || k == TakeOver || k == ResolveComplete || k == ResolveRetry || k == Forget
 }
+
+// SetsProgress reports whether swaps of this kind replace the record's progress. Whatever completes,
+// forgets or begins a record anew drops it.
+func (k SwapKind) SetsProgress() bool { return k == TakeOver || k == ResolveRetry || k == SaveProgress }
 
 // Swap changes one record if its fence and version are still the ones that were read. Each kind
 // also has a guard, a condition on the record's state that must hold at the time of the write.
@@ -51,6 +56,10 @@ type Swap struct {
 	Digests []Digest
 	// History is the record's new history, if Kind.SetsHistory is true.
 	History []byte
+	// Progress is the record's new progress, if Kind.SetsProgress is true.
+	Progress []byte
+	// Release makes SaveProgress release the grant too.
+	Release bool
 }
 
 // NewSwap returns a swap that expects rec's fence and version. req may be nil if the kind does not
@@ -58,13 +67,15 @@ type Swap struct {
 func NewSwap(kind SwapKind, rec *Record, req *Request) Swap {
 	s := Swap{
 		Kind: kind, Key: rec.Key, Fence: rec.Fence, Version: rec.Version, Request: req,
-		From: rec.State, Digests: digestsAfter(kind, rec, req), History: rec.History,
+		From: rec.State, Digests: digestsAfter(kind, rec, req), History: rec.History, Progress: rec.Progress,
 	}
 	switch {
 	case kind == BeginAnew && req != nil:
 		s.History = req.AppendHistory(nil)
 	case kind == TakeOver && req != nil:
 		s.History = historyAfterGrant(rec, req)
+	case kind == ResolveRetry: // the attempt counts as reported, so that its delayed save cannot undo the retry
+		s.Progress = (&Progress{Reported: rec.Attempt}).Encode()
 	}
 	return s
 }
@@ -120,7 +131,7 @@ func (r *Record) completeOneShot(req *Request, now Time) {
 }
 
 func (r *Record) complete(c *Completion, now Time) {
-	r.State, r.Completion, r.EndedAt = Completed, c, now
+	r.State, r.Completion, r.EndedAt, r.Progress = Completed, c, now, nil
 }
 
 // Apply returns the updated record. If the guard fails it returns false, and the store must change
@@ -138,6 +149,9 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 		return Record{}, false
 	}
 	next := *cur
+	if s.Kind.SetsProgress() {
+		next.Progress = s.Progress
+	}
 	switch s.Kind {
 	case BeginAnew:
 		next = FreshDated(s.Request, now, dated, max(floor, cur.Fence+1))
@@ -163,6 +177,10 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 		next.retain(s)
 	case Redate:
 		next.redate(now)
+	case SaveProgress:
+		if s.Release {
+			next.State, next.EndedAt = Released, dated
+		}
 	case NoSwap:
 		return Record{}, false
 	}
@@ -188,10 +206,9 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 	case PutInDoubt:
 		return cur.Lapsed(now) && cur.EndsInDoubt()
 	case ResolveComplete:
-		unfinished := cur.State == InProgress || cur.State == Released || cur.State == InDoubt
-		return unfinished && cur.Effective(now) == cmp.Or(s.Expected, InDoubt) && !cur.Expired(now)
-	case ResolveRetry:
-		return cur.State == InProgress || cur.State == InDoubt
+		return cur.unfinished() && cur.Effective(now) == cmp.Or(s.Expected, InDoubt) && !cur.Expired(now)
+	case ResolveRetry, SaveProgress:
+		return cur.unfinished()
 	case Forget:
 		return !cur.Live(now) && cur.State != Forgotten
 	case Slide:
@@ -220,9 +237,9 @@ func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	r.completeOneShot(req, now)
 }
 
-// forget drops the digests and the result. It keeps the fence and the attempt ID, so that a delayed
+// forget drops the digests, the result and the progress. It keeps the fence and the attempt ID, so that a delayed
 // request from that attempt cannot recreate the record.
 func (r *Record) forget(now Time) {
 	r.State, r.EndedAt = Forgotten, now
-	r.Completion, r.Digests, r.EventTime = nil, nil, 0
+	r.Completion, r.Digests, r.EventTime, r.Progress = nil, nil, 0, nil
 }

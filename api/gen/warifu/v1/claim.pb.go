@@ -57,6 +57,9 @@ const (
 	// The store is unavailable or may have lost the event's record in a failover, and the
 	// consumer's policy is FAIL_OPEN. The worker may process the event, but without deduplication.
 	Decision_DECISION_UNPROTECTED Decision = 7
+	// The claim would be granted, but its gate does not accept the event's progress.
+	// Nothing was written. A claim without a gate never receives this decision.
+	Decision_DECISION_DEFERRED Decision = 8
 )
 
 // Enum value maps for Decision.
@@ -70,6 +73,7 @@ var (
 		5: "DECISION_IN_DOUBT",
 		6: "DECISION_TOO_OLD",
 		7: "DECISION_UNPROTECTED",
+		8: "DECISION_DEFERRED",
 	}
 	Decision_value = map[string]int32{
 		"DECISION_UNSPECIFIED": 0,
@@ -80,6 +84,7 @@ var (
 		"DECISION_IN_DOUBT":    5,
 		"DECISION_TOO_OLD":     6,
 		"DECISION_UNPROTECTED": 7,
+		"DECISION_DEFERRED":    8,
 	}
 )
 
@@ -357,7 +362,7 @@ func (State) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
 }
 
-// Status is the result of Complete, Extend or Release.
+// Status is the result of Complete, Extend, Release or Save.
 type Status int32
 
 const (
@@ -1016,8 +1021,12 @@ type ClaimRequest struct {
 	// it. It does not change which event times are TOO_OLD, because an earlier claim of the
 	// event may not have had it. It must not be negative.
 	RedeliveryWindow *durationpb.Duration `protobuf:"bytes,17,opt,name=redelivery_window,json=redeliveryWindow,proto3,oneof" json:"redelivery_window,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// If set, the claim is DEFERRED while the event's next run is not due, and if it has more
+	// crashes than the gate accepts. The holder of the grant must report a failure with Save.
+	// A claim with record ignores it.
+	Gate          *Gate `protobuf:"bytes,18,opt,name=gate,proto3" json:"gate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
@@ -1169,6 +1178,161 @@ func (x *ClaimRequest) GetRedeliveryWindow() *durationpb.Duration {
 	return nil
 }
 
+func (x *ClaimRequest) GetGate() *Gate {
+	if x != nil {
+		return x.Gate
+	}
+	return nil
+}
+
+// Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
+type Gate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most crashes that the claim accepts.
+	CrashesMax uint32 `protobuf:"varint,1,opt,name=crashes_max,json=crashesMax,proto3" json:"crashes_max,omitempty"`
+	// If true, the claim accepts any progress, and its grant starts with no crashes and no
+	// schedule. A replay of a dead letter sets this.
+	Restart       bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gate) Reset() {
+	*x = Gate{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gate) ProtoMessage() {}
+
+func (x *Gate) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gate.ProtoReflect.Descriptor instead.
+func (*Gate) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Gate) GetCrashesMax() uint32 {
+	if x != nil {
+		return x.CrashesMax
+	}
+	return 0
+}
+
+func (x *Gate) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+// Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
+type Progress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consecutive grants whose lease expired without a report from their holder. A grant
+	// is added for good when a claim with a gate takes it over.
+	Crashes uint32 `protobuf:"varint,1,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	// The number of the record's latest grant.
+	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// The time since the latest failure was reported, or since the latest crashed lease ended.
+	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
+	// The time until the next run is due. Absent if it is due, and with given_up.
+	DueIn *durationpb.Duration `protobuf:"bytes,4,opt,name=due_in,json=dueIn,proto3" json:"due_in,omitempty"`
+	// True if the latest failure has left no further run.
+	GivenUp bool `protobuf:"varint,5,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
+	// The note of the latest failure.
+	Note          []byte `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Progress) Reset() {
+	*x = Progress{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Progress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Progress) ProtoMessage() {}
+
+func (x *Progress) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Progress.ProtoReflect.Descriptor instead.
+func (*Progress) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Progress) GetCrashes() uint32 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
+}
+
+func (x *Progress) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Progress) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
+func (x *Progress) GetDueIn() *durationpb.Duration {
+	if x != nil {
+		return x.DueIn
+	}
+	return nil
+}
+
+func (x *Progress) GetGivenUp() bool {
+	if x != nil {
+		return x.GivenUp
+	}
+	return false
+}
+
+func (x *Progress) GetNote() []byte {
+	if x != nil {
+		return x.Note
+	}
+	return nil
+}
+
 // Grant is an attempt's permission to process an event.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1194,7 +1358,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	mi := &file_warifu_v1_claim_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1370,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	mi := &file_warifu_v1_claim_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1383,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Grant) GetFence() int64 {
@@ -1287,7 +1451,7 @@ type Doubt struct {
 
 func (x *Doubt) Reset() {
 	*x = Doubt{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	mi := &file_warifu_v1_claim_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1463,7 @@ func (x *Doubt) String() string {
 func (*Doubt) ProtoMessage() {}
 
 func (x *Doubt) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	mi := &file_warifu_v1_claim_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1476,7 @@ func (x *Doubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Doubt.ProtoReflect.Descriptor instead.
 func (*Doubt) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{5}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Doubt) GetFence() int64 {
@@ -1359,14 +1523,16 @@ type ClaimResponse struct {
 	ExpiresAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
 	// Set with IN_DOUBT, unless the attempt in doubt is the caller's own, or the record
 	// may be out of date after a restore from backup.
-	Doubt         *Doubt `protobuf:"bytes,11,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	Doubt *Doubt `protobuf:"bytes,11,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	// Set with DEFERRED, and with GRANTED if the record has progress.
+	Progress      *Progress `protobuf:"bytes,12,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[6]
+	mi := &file_warifu_v1_claim_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1544,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[6]
+	mi := &file_warifu_v1_claim_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1557,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{6}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ClaimResponse) GetDecision() Decision {
@@ -1471,6 +1637,13 @@ func (x *ClaimResponse) GetDoubt() *Doubt {
 	return nil
 }
 
+func (x *ClaimResponse) GetProgress() *Progress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
 type BatchClaimRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*ClaimRequest        `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -1480,7 +1653,7 @@ type BatchClaimRequest struct {
 
 func (x *BatchClaimRequest) Reset() {
 	*x = BatchClaimRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[7]
+	mi := &file_warifu_v1_claim_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1665,7 @@ func (x *BatchClaimRequest) String() string {
 func (*BatchClaimRequest) ProtoMessage() {}
 
 func (x *BatchClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[7]
+	mi := &file_warifu_v1_claim_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1678,7 @@ func (x *BatchClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimRequest.ProtoReflect.Descriptor instead.
 func (*BatchClaimRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{7}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BatchClaimRequest) GetItems() []*ClaimRequest {
@@ -1529,7 +1702,7 @@ type BatchClaimResult struct {
 
 func (x *BatchClaimResult) Reset() {
 	*x = BatchClaimResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[8]
+	mi := &file_warifu_v1_claim_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1714,7 @@ func (x *BatchClaimResult) String() string {
 func (*BatchClaimResult) ProtoMessage() {}
 
 func (x *BatchClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[8]
+	mi := &file_warifu_v1_claim_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1727,7 @@ func (x *BatchClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimResult.ProtoReflect.Descriptor instead.
 func (*BatchClaimResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BatchClaimResult) GetResult() isBatchClaimResult_Result {
@@ -1608,7 +1781,7 @@ type BatchClaimResponse struct {
 
 func (x *BatchClaimResponse) Reset() {
 	*x = BatchClaimResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[9]
+	mi := &file_warifu_v1_claim_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1793,7 @@ func (x *BatchClaimResponse) String() string {
 func (*BatchClaimResponse) ProtoMessage() {}
 
 func (x *BatchClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[9]
+	mi := &file_warifu_v1_claim_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1806,7 @@ func (x *BatchClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimResponse.ProtoReflect.Descriptor instead.
 func (*BatchClaimResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BatchClaimResponse) GetResults() []*BatchClaimResult {
@@ -1656,7 +1829,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[10]
+	mi := &file_warifu_v1_claim_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1841,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[10]
+	mi := &file_warifu_v1_claim_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1854,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CompleteRequest) GetConsumer() string {
@@ -1735,7 +1908,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[11]
+	mi := &file_warifu_v1_claim_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1920,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[11]
+	mi := &file_warifu_v1_claim_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1933,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{11}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CompleteResponse) GetStatus() Status {
@@ -1821,7 +1994,7 @@ type BatchCompleteRequest struct {
 
 func (x *BatchCompleteRequest) Reset() {
 	*x = BatchCompleteRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[12]
+	mi := &file_warifu_v1_claim_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +2006,7 @@ func (x *BatchCompleteRequest) String() string {
 func (*BatchCompleteRequest) ProtoMessage() {}
 
 func (x *BatchCompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[12]
+	mi := &file_warifu_v1_claim_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +2019,7 @@ func (x *BatchCompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteRequest.ProtoReflect.Descriptor instead.
 func (*BatchCompleteRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{12}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BatchCompleteRequest) GetItems() []*CompleteRequest {
@@ -1870,7 +2043,7 @@ type BatchCompleteResult struct {
 
 func (x *BatchCompleteResult) Reset() {
 	*x = BatchCompleteResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[13]
+	mi := &file_warifu_v1_claim_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +2055,7 @@ func (x *BatchCompleteResult) String() string {
 func (*BatchCompleteResult) ProtoMessage() {}
 
 func (x *BatchCompleteResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[13]
+	mi := &file_warifu_v1_claim_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +2068,7 @@ func (x *BatchCompleteResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteResult.ProtoReflect.Descriptor instead.
 func (*BatchCompleteResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{13}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BatchCompleteResult) GetResult() isBatchCompleteResult_Result {
@@ -1948,7 +2121,7 @@ type BatchCompleteResponse struct {
 
 func (x *BatchCompleteResponse) Reset() {
 	*x = BatchCompleteResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[14]
+	mi := &file_warifu_v1_claim_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2133,7 @@ func (x *BatchCompleteResponse) String() string {
 func (*BatchCompleteResponse) ProtoMessage() {}
 
 func (x *BatchCompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[14]
+	mi := &file_warifu_v1_claim_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2146,7 @@ func (x *BatchCompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteResponse.ProtoReflect.Descriptor instead.
 func (*BatchCompleteResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{14}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BatchCompleteResponse) GetResults() []*BatchCompleteResult {
@@ -2000,7 +2173,7 @@ type ExtendItem struct {
 
 func (x *ExtendItem) Reset() {
 	*x = ExtendItem{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[15]
+	mi := &file_warifu_v1_claim_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2185,7 @@ func (x *ExtendItem) String() string {
 func (*ExtendItem) ProtoMessage() {}
 
 func (x *ExtendItem) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[15]
+	mi := &file_warifu_v1_claim_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2025,7 +2198,7 @@ func (x *ExtendItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendItem.ProtoReflect.Descriptor instead.
 func (*ExtendItem) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{15}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExtendItem) GetConsumer() string {
@@ -2072,7 +2245,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[16]
+	mi := &file_warifu_v1_claim_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2257,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[16]
+	mi := &file_warifu_v1_claim_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2270,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{16}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExtendRequest) GetItems() []*ExtendItem {
@@ -2122,7 +2295,7 @@ type ExtendAnswer struct {
 
 func (x *ExtendAnswer) Reset() {
 	*x = ExtendAnswer{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[17]
+	mi := &file_warifu_v1_claim_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2307,7 @@ func (x *ExtendAnswer) String() string {
 func (*ExtendAnswer) ProtoMessage() {}
 
 func (x *ExtendAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[17]
+	mi := &file_warifu_v1_claim_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2320,7 @@ func (x *ExtendAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendAnswer.ProtoReflect.Descriptor instead.
 func (*ExtendAnswer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{17}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExtendAnswer) GetStatus() Status {
@@ -2199,7 +2372,7 @@ type ExtendResult struct {
 
 func (x *ExtendResult) Reset() {
 	*x = ExtendResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[18]
+	mi := &file_warifu_v1_claim_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2384,7 @@ func (x *ExtendResult) String() string {
 func (*ExtendResult) ProtoMessage() {}
 
 func (x *ExtendResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[18]
+	mi := &file_warifu_v1_claim_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2397,7 @@ func (x *ExtendResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResult.ProtoReflect.Descriptor instead.
 func (*ExtendResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{18}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExtendResult) GetResult() isExtendResult_Result {
@@ -2279,7 +2452,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[19]
+	mi := &file_warifu_v1_claim_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2291,7 +2464,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[19]
+	mi := &file_warifu_v1_claim_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2304,7 +2477,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{19}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExtendResponse) GetResults() []*ExtendResult {
@@ -2333,7 +2506,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[20]
+	mi := &file_warifu_v1_claim_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2518,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[20]
+	mi := &file_warifu_v1_claim_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2531,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{20}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReleaseRequest) GetConsumer() string {
@@ -2402,7 +2575,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[21]
+	mi := &file_warifu_v1_claim_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2587,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[21]
+	mi := &file_warifu_v1_claim_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2600,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{21}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReleaseResponse) GetStatus() Status {
@@ -2465,6 +2638,411 @@ func (x *ReleaseResponse) GetState() State {
 	return State_STATE_UNSPECIFIED
 }
 
+// Failure reports that an attempt has ended without an outcome. It resets the event's crashes.
+// An attempt fails only once, so a resent or delayed report changes nothing.
+type Failure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time until the next run is due, from 0 to 400 days. It holds back only claims with a gate.
+	DueIn *durationpb.Duration `protobuf:"bytes,1,opt,name=due_in,json=dueIn,proto3" json:"due_in,omitempty"`
+	// If true, there is to be no further run. Claims with a gate are DEFERRED until one restarts
+	// the event, or an operator retries it.
+	GiveUp bool `protobuf:"varint,2,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
+	// The caller's retry schedule: at most 128 opaque bytes, which are stored unencrypted.
+	Note []byte `protobuf:"bytes,3,opt,name=note,proto3" json:"note,omitempty"`
+	// If true, the attempt had no side effect, and its grant is released. Otherwise its lease
+	// is left to expire.
+	Release       bool `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Failure) Reset() {
+	*x = Failure{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Failure) ProtoMessage() {}
+
+func (x *Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
+func (*Failure) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Failure) GetDueIn() *durationpb.Duration {
+	if x != nil {
+		return x.DueIn
+	}
+	return nil
+}
+
+func (x *Failure) GetGiveUp() bool {
+	if x != nil {
+		return x.GiveUp
+	}
+	return false
+}
+
+func (x *Failure) GetNote() []byte {
+	if x != nil {
+		return x.Note
+	}
+	return nil
+}
+
+func (x *Failure) GetRelease() bool {
+	if x != nil {
+		return x.Release
+	}
+	return false
+}
+
+// SaveItem is a change of progress by the attempt that holds the event.
+type SaveItem struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Consumer  string                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	EventId   string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
+	AttemptId string                 `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	Fence     int64                  `protobuf:"varint,4,opt,name=fence,proto3" json:"fence,omitempty"`
+	// Required.
+	Failure       *Failure `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveItem) Reset() {
+	*x = SaveItem{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveItem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveItem) ProtoMessage() {}
+
+func (x *SaveItem) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveItem.ProtoReflect.Descriptor instead.
+func (*SaveItem) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SaveItem) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *SaveItem) GetEventId() string {
+	if x != nil {
+		return x.EventId
+	}
+	return ""
+}
+
+func (x *SaveItem) GetAttemptId() string {
+	if x != nil {
+		return x.AttemptId
+	}
+	return ""
+}
+
+func (x *SaveItem) GetFence() int64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *SaveItem) GetFailure() *Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+type SaveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*SaveItem            `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveRequest) Reset() {
+	*x = SaveRequest{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveRequest) ProtoMessage() {}
+
+func (x *SaveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveRequest.ProtoReflect.Descriptor instead.
+func (*SaveRequest) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *SaveRequest) GetItems() []*SaveItem {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// SaveAnswer is the result of one save.
+type SaveAnswer struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Status   Status                 `protobuf:"varint,1,opt,name=status,proto3,enum=warifu.v1.Status" json:"status,omitempty"`
+	Consumer string                 `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	EventId  string                 `protobuf:"bytes,3,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
+	// The state after this call.
+	State         State `protobuf:"varint,4,opt,name=state,proto3,enum=warifu.v1.State" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveAnswer) Reset() {
+	*x = SaveAnswer{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveAnswer) ProtoMessage() {}
+
+func (x *SaveAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveAnswer.ProtoReflect.Descriptor instead.
+func (*SaveAnswer) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *SaveAnswer) GetStatus() Status {
+	if x != nil {
+		return x.Status
+	}
+	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *SaveAnswer) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *SaveAnswer) GetEventId() string {
+	if x != nil {
+		return x.EventId
+	}
+	return ""
+}
+
+func (x *SaveAnswer) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+// SaveResult is the response or error for one item.
+type SaveResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Result:
+	//
+	//	*SaveResult_Save
+	//	*SaveResult_Error
+	Result        isSaveResult_Result `protobuf_oneof:"result"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveResult) Reset() {
+	*x = SaveResult{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveResult) ProtoMessage() {}
+
+func (x *SaveResult) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
+func (*SaveResult) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *SaveResult) GetResult() isSaveResult_Result {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *SaveResult) GetSave() *SaveAnswer {
+	if x != nil {
+		if x, ok := x.Result.(*SaveResult_Save); ok {
+			return x.Save
+		}
+	}
+	return nil
+}
+
+func (x *SaveResult) GetError() *ItemError {
+	if x != nil {
+		if x, ok := x.Result.(*SaveResult_Error); ok {
+			return x.Error
+		}
+	}
+	return nil
+}
+
+type isSaveResult_Result interface {
+	isSaveResult_Result()
+}
+
+type SaveResult_Save struct {
+	Save *SaveAnswer `protobuf:"bytes,1,opt,name=save,proto3,oneof"`
+}
+
+type SaveResult_Error struct {
+	Error *ItemError `protobuf:"bytes,2,opt,name=error,proto3,oneof"`
+}
+
+func (*SaveResult_Save) isSaveResult_Result() {}
+
+func (*SaveResult_Error) isSaveResult_Result() {}
+
+type SaveResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One result per item, in request order.
+	Results []*SaveResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// Always 1.
+	ProtocolVersion uint32 `protobuf:"varint,2,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SaveResponse) Reset() {
+	*x = SaveResponse{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveResponse) ProtoMessage() {}
+
+func (x *SaveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveResponse.ProtoReflect.Descriptor instead.
+func (*SaveResponse) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SaveResponse) GetResults() []*SaveResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *SaveResponse) GetProtocolVersion() uint32 {
+	if x != nil {
+		return x.ProtocolVersion
+	}
+	return 0
+}
+
 // ReconcileItem describes one run that had no grant.
 type ReconcileItem struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2489,7 +3067,7 @@ type ReconcileItem struct {
 
 func (x *ReconcileItem) Reset() {
 	*x = ReconcileItem{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[22]
+	mi := &file_warifu_v1_claim_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2501,7 +3079,7 @@ func (x *ReconcileItem) String() string {
 func (*ReconcileItem) ProtoMessage() {}
 
 func (x *ReconcileItem) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[22]
+	mi := &file_warifu_v1_claim_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2514,7 +3092,7 @@ func (x *ReconcileItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileItem.ProtoReflect.Descriptor instead.
 func (*ReconcileItem) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{22}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReconcileItem) GetConsumer() string {
@@ -2575,7 +3153,7 @@ type ReconcileRequest struct {
 
 func (x *ReconcileRequest) Reset() {
 	*x = ReconcileRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[23]
+	mi := &file_warifu_v1_claim_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +3165,7 @@ func (x *ReconcileRequest) String() string {
 func (*ReconcileRequest) ProtoMessage() {}
 
 func (x *ReconcileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[23]
+	mi := &file_warifu_v1_claim_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +3178,7 @@ func (x *ReconcileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileRequest.ProtoReflect.Descriptor instead.
 func (*ReconcileRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{23}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReconcileRequest) GetItems() []*ReconcileItem {
@@ -2628,7 +3206,7 @@ type ReconcileAnswer struct {
 
 func (x *ReconcileAnswer) Reset() {
 	*x = ReconcileAnswer{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	mi := &file_warifu_v1_claim_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +3218,7 @@ func (x *ReconcileAnswer) String() string {
 func (*ReconcileAnswer) ProtoMessage() {}
 
 func (x *ReconcileAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	mi := &file_warifu_v1_claim_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +3231,7 @@ func (x *ReconcileAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileAnswer.ProtoReflect.Descriptor instead.
 func (*ReconcileAnswer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{24}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReconcileAnswer) GetSettlement() Settlement {
@@ -2712,7 +3290,7 @@ type ReconcileResult struct {
 
 func (x *ReconcileResult) Reset() {
 	*x = ReconcileResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	mi := &file_warifu_v1_claim_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +3302,7 @@ func (x *ReconcileResult) String() string {
 func (*ReconcileResult) ProtoMessage() {}
 
 func (x *ReconcileResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	mi := &file_warifu_v1_claim_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +3315,7 @@ func (x *ReconcileResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileResult.ProtoReflect.Descriptor instead.
 func (*ReconcileResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{25}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReconcileResult) GetResult() isReconcileResult_Result {
@@ -2793,7 +3371,7 @@ type ReconcileResponse struct {
 
 func (x *ReconcileResponse) Reset() {
 	*x = ReconcileResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	mi := &file_warifu_v1_claim_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +3383,7 @@ func (x *ReconcileResponse) String() string {
 func (*ReconcileResponse) ProtoMessage() {}
 
 func (x *ReconcileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	mi := &file_warifu_v1_claim_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +3396,7 @@ func (x *ReconcileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileResponse.ProtoReflect.Descriptor instead.
 func (*ReconcileResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{26}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReconcileResponse) GetResults() []*ReconcileResult {
@@ -2845,7 +3423,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	mi := &file_warifu_v1_claim_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2857,7 +3435,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	mi := &file_warifu_v1_claim_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2870,7 +3448,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{27}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LookupRequest) GetConsumer() string {
@@ -2910,14 +3488,19 @@ type ClaimRecord struct {
 	// The history_operation of the latest grant that had an operation or a reference.
 	Operation string `protobuf:"bytes,16,opt,name=operation,proto3" json:"operation,omitempty"`
 	// The history_reference of the same grant.
-	Reference     string `protobuf:"bytes,17,opt,name=reference,proto3" json:"reference,omitempty"`
+	Reference string `protobuf:"bytes,17,opt,name=reference,proto3" json:"reference,omitempty"`
+	// The event's crashes and its next run, without the note. Absent unless the record has progress.
+	Progress *Progress `protobuf:"bytes,18,opt,name=progress,proto3" json:"progress,omitempty"`
+	// With IN_PROGRESS, true if the attempt has reported a failure. It is no longer running,
+	// and its lease is left to expire.
+	Failed        bool `protobuf:"varint,19,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRecord) Reset() {
 	*x = ClaimRecord{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	mi := &file_warifu_v1_claim_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3512,7 @@ func (x *ClaimRecord) String() string {
 func (*ClaimRecord) ProtoMessage() {}
 
 func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	mi := &file_warifu_v1_claim_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3525,7 @@ func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRecord.ProtoReflect.Descriptor instead.
 func (*ClaimRecord) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{28}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ClaimRecord) GetConsumer() string {
@@ -3064,6 +3647,20 @@ func (x *ClaimRecord) GetReference() string {
 	return ""
 }
 
+func (x *ClaimRecord) GetProgress() *Progress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *ClaimRecord) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
 type LookupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state is STATE_ABSENT if the event has no record.
@@ -3075,7 +3672,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	mi := &file_warifu_v1_claim_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3087,7 +3684,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	mi := &file_warifu_v1_claim_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3100,7 +3697,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{29}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LookupResponse) GetRecord() *ClaimRecord {
@@ -3126,7 +3723,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[30]
+	mi := &file_warifu_v1_claim_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3735,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[30]
+	mi := &file_warifu_v1_claim_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3748,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{30}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetPolicyRequest) GetConsumer() string {
@@ -3192,7 +3789,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[31]
+	mi := &file_warifu_v1_claim_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3801,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[31]
+	mi := &file_warifu_v1_claim_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3814,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{31}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Policy) GetOnLeaseLoss() OnLeaseLoss {
@@ -3341,7 +3938,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[32]
+	mi := &file_warifu_v1_claim_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3353,7 +3950,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[32]
+	mi := &file_warifu_v1_claim_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3366,7 +3963,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{32}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetPolicyResponse) GetConsumer() string {
@@ -3453,7 +4050,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\fcompleted_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vcompletedAt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x06\n" +
 	"\fClaimRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
@@ -3474,11 +4071,23 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\rrecover_fence\x18\x0e \x01(\x03R\frecoverFence\x12\x1a\n" +
 	"\bobserved\x18\x0f \x01(\bR\bobserved\x12'\n" +
 	"\x0fhas_alternative\x18\x10 \x01(\bR\x0ehasAlternative\x12K\n" +
-	"\x11redelivery_window\x18\x11 \x01(\v2\x19.google.protobuf.DurationH\x03R\x10redeliveryWindow\x88\x01\x01B\r\n" +
+	"\x11redelivery_window\x18\x11 \x01(\v2\x19.google.protobuf.DurationH\x03R\x10redeliveryWindow\x88\x01\x01\x12#\n" +
+	"\x04gate\x18\x12 \x01(\v2\x0f.warifu.v1.GateR\x04gateB\r\n" +
 	"\v_event_timeB\b\n" +
 	"\x06_leaseB\a\n" +
 	"\x05_waitB\x14\n" +
-	"\x12_redelivery_window\"\x9a\x02\n" +
+	"\x12_redelivery_window\"A\n" +
+	"\x04Gate\x12\x1f\n" +
+	"\vcrashes_max\x18\x01 \x01(\rR\n" +
+	"crashesMax\x12\x18\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\"\xcc\x01\n" +
+	"\bProgress\x12\x18\n" +
+	"\acrashes\x18\x01 \x01(\rR\acrashes\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +
+	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\x120\n" +
+	"\x06due_in\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05dueIn\x12\x19\n" +
+	"\bgiven_up\x18\x05 \x01(\bR\agivenUp\x12\x12\n" +
+	"\x04note\x18\x06 \x01(\fR\x04note\"\x9a\x02\n" +
 	"\x05Grant\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x03R\x05fence\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12/\n" +
@@ -3491,7 +4100,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x05Doubt\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x03R\x05fence\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +
-	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xe9\x03\n" +
+	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\x9a\x04\n" +
 	"\rClaimResponse\x12/\n" +
 	"\bdecision\x18\x01 \x01(\x0e2\x13.warifu.v1.DecisionR\bdecision\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -3507,7 +4116,8 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\n" +
 	"expires_at\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12&\n" +
-	"\x05doubt\x18\v \x01(\v2\x10.warifu.v1.DoubtR\x05doubtB\v\n" +
+	"\x05doubt\x18\v \x01(\v2\x10.warifu.v1.DoubtR\x05doubt\x12/\n" +
+	"\bprogress\x18\f \x01(\v2\x13.warifu.v1.ProgressR\bprogressB\v\n" +
 	"\t_accepted\"B\n" +
 	"\x11BatchClaimRequest\x12-\n" +
 	"\x05items\x18\x01 \x03(\v2\x17.warifu.v1.ClaimRequestR\x05items\"|\n" +
@@ -3579,7 +4189,35 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x03 \x01(\tR\aeventId\x12)\n" +
 	"\x10protocol_version\x18\x04 \x01(\rR\x0fprotocolVersion\x12&\n" +
-	"\x05state\x18\x05 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"\xad\x02\n" +
+	"\x05state\x18\x05 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"\x82\x01\n" +
+	"\aFailure\x120\n" +
+	"\x06due_in\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05dueIn\x12\x17\n" +
+	"\agive_up\x18\x02 \x01(\bR\x06giveUp\x12\x12\n" +
+	"\x04note\x18\x03 \x01(\fR\x04note\x12\x18\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\"\xa4\x01\n" +
+	"\bSaveItem\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
+	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
+	"\n" +
+	"attempt_id\x18\x03 \x01(\tR\tattemptId\x12\x14\n" +
+	"\x05fence\x18\x04 \x01(\x03R\x05fence\x12,\n" +
+	"\afailure\x18\x05 \x01(\v2\x12.warifu.v1.FailureR\afailure\"8\n" +
+	"\vSaveRequest\x12)\n" +
+	"\x05items\x18\x01 \x03(\v2\x13.warifu.v1.SaveItemR\x05items\"\x96\x01\n" +
+	"\n" +
+	"SaveAnswer\x12)\n" +
+	"\x06status\x18\x01 \x01(\x0e2\x11.warifu.v1.StatusR\x06status\x12\x1a\n" +
+	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
+	"\bevent_id\x18\x03 \x01(\tR\aeventId\x12&\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"q\n" +
+	"\n" +
+	"SaveResult\x12+\n" +
+	"\x04save\x18\x01 \x01(\v2\x15.warifu.v1.SaveAnswerH\x00R\x04save\x12,\n" +
+	"\x05error\x18\x02 \x01(\v2\x14.warifu.v1.ItemErrorH\x00R\x05errorB\b\n" +
+	"\x06result\"j\n" +
+	"\fSaveResponse\x12/\n" +
+	"\aresults\x18\x01 \x03(\v2\x15.warifu.v1.SaveResultR\aresults\x12)\n" +
+	"\x10protocol_version\x18\x02 \x01(\rR\x0fprotocolVersion\"\xad\x02\n" +
 	"\rReconcileItem\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
@@ -3613,7 +4251,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x10protocol_version\x18\x02 \x01(\rR\x0fprotocolVersion\"F\n" +
 	"\rLookupRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
-	"\bevent_id\x18\x02 \x01(\tR\aeventId\"\xe5\x05\n" +
+	"\bevent_id\x18\x02 \x01(\tR\aeventId\"\xae\x06\n" +
 	"\vClaimRecord\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12&\n" +
@@ -3638,7 +4276,9 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x06result\x18\x0e \x01(\v2\x17.warifu.v1.StoredResultR\x06result\x12:\n" +
 	"\ron_lease_loss\x18\x0f \x01(\x0e2\x16.warifu.v1.OnLeaseLossR\vonLeaseLoss\x12\x1c\n" +
 	"\toperation\x18\x10 \x01(\tR\toperation\x12\x1c\n" +
-	"\treference\x18\x11 \x01(\tR\treference\"k\n" +
+	"\treference\x18\x11 \x01(\tR\treference\x12/\n" +
+	"\bprogress\x18\x12 \x01(\v2\x13.warifu.v1.ProgressR\bprogress\x12\x16\n" +
+	"\x06failed\x18\x13 \x01(\bR\x06failed\"k\n" +
 	"\x0eLookupResponse\x12.\n" +
 	"\x06record\x18\x01 \x01(\v2\x16.warifu.v1.ClaimRecordR\x06record\x12)\n" +
 	"\x10protocol_version\x18\x02 \x01(\rR\x0fprotocolVersion\".\n" +
@@ -3669,7 +4309,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x10protocol_version\x18\x05 \x01(\rR\x0fprotocolVersion\x12>\n" +
 	"\rrefresh_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\frefreshAfter\x12\x16\n" +
 	"\x06labels\x18\a \x03(\tR\x06labels\x12M\n" +
-	"\x15redelivery_window_max\x18\b \x01(\v2\x19.google.protobuf.DurationR\x13redeliveryWindowMax*\xca\x01\n" +
+	"\x15redelivery_window_max\x18\b \x01(\v2\x19.google.protobuf.DurationR\x13redeliveryWindowMax*\xe1\x01\n" +
 	"\bDecision\x12\x18\n" +
 	"\x14DECISION_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10DECISION_GRANTED\x10\x01\x12\x16\n" +
@@ -3678,7 +4318,8 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x11DECISION_MISMATCH\x10\x04\x12\x15\n" +
 	"\x11DECISION_IN_DOUBT\x10\x05\x12\x14\n" +
 	"\x10DECISION_TOO_OLD\x10\x06\x12\x18\n" +
-	"\x14DECISION_UNPROTECTED\x10\a*V\n" +
+	"\x14DECISION_UNPROTECTED\x10\a\x12\x15\n" +
+	"\x11DECISION_DEFERRED\x10\b*V\n" +
 	"\bTakeover\x12\x18\n" +
 	"\x14TAKEOVER_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15TAKEOVER_LEASE_LAPSED\x10\x01\x12\x15\n" +
@@ -3736,7 +4377,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x18SETTLEMENT_MAY_RUN_TWICE\x10\x06\x12\x1a\n" +
 	"\x16SETTLEMENT_CANNOT_TELL\x10\a\x12\x1a\n" +
 	"\x16SETTLEMENT_UNKNOWN_RUN\x10\b\x12\x17\n" +
-	"\x13SETTLEMENT_RELEASED\x10\t2\xab\x05\n" +
+	"\x13SETTLEMENT_RELEASED\x10\t2\xe9\x05\n" +
 	"\fClaimService\x12?\n" +
 	"\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\"\x03\x90\x02\x02\x12N\n" +
 	"\n" +
@@ -3744,7 +4385,8 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\bComplete\x12\x1a.warifu.v1.CompleteRequest\x1a\x1b.warifu.v1.CompleteResponse\"\x03\x90\x02\x02\x12W\n" +
 	"\rBatchComplete\x12\x1f.warifu.v1.BatchCompleteRequest\x1a .warifu.v1.BatchCompleteResponse\"\x03\x90\x02\x02\x12B\n" +
 	"\x06Extend\x12\x18.warifu.v1.ExtendRequest\x1a\x19.warifu.v1.ExtendResponse\"\x03\x90\x02\x02\x12E\n" +
-	"\aRelease\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\"\x03\x90\x02\x02\x12K\n" +
+	"\aRelease\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\"\x03\x90\x02\x02\x12<\n" +
+	"\x04Save\x12\x16.warifu.v1.SaveRequest\x1a\x17.warifu.v1.SaveResponse\"\x03\x90\x02\x02\x12K\n" +
 	"\tReconcile\x12\x1b.warifu.v1.ReconcileRequest\x1a\x1c.warifu.v1.ReconcileResponse\"\x03\x90\x02\x02\x12B\n" +
 	"\x06Lookup\x12\x18.warifu.v1.LookupRequest\x1a\x19.warifu.v1.LookupResponse\"\x03\x90\x02\x01\x12K\n" +
 	"\tGetPolicy\x12\x1b.warifu.v1.GetPolicyRequest\x1a\x1c.warifu.v1.GetPolicyResponse\"\x03\x90\x02\x01B5Z3github.com/warifu/warifu/api/gen/warifu/v1;warifuv1b\x06proto3"
@@ -3762,7 +4404,7 @@ func file_warifu_v1_claim_proto_rawDescGZIP() []byte {
 }
 
 var file_warifu_v1_claim_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_warifu_v1_claim_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_warifu_v1_claim_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_warifu_v1_claim_proto_goTypes = []any{
 	(Decision)(0),                 // 0: warifu.v1.Decision
 	(Takeover)(0),                 // 1: warifu.v1.Takeover
@@ -3779,142 +4421,165 @@ var file_warifu_v1_claim_proto_goTypes = []any{
 	(*Completion)(nil),            // 12: warifu.v1.Completion
 	(*StoredResult)(nil),          // 13: warifu.v1.StoredResult
 	(*ClaimRequest)(nil),          // 14: warifu.v1.ClaimRequest
-	(*Grant)(nil),                 // 15: warifu.v1.Grant
-	(*Doubt)(nil),                 // 16: warifu.v1.Doubt
-	(*ClaimResponse)(nil),         // 17: warifu.v1.ClaimResponse
-	(*BatchClaimRequest)(nil),     // 18: warifu.v1.BatchClaimRequest
-	(*BatchClaimResult)(nil),      // 19: warifu.v1.BatchClaimResult
-	(*BatchClaimResponse)(nil),    // 20: warifu.v1.BatchClaimResponse
-	(*CompleteRequest)(nil),       // 21: warifu.v1.CompleteRequest
-	(*CompleteResponse)(nil),      // 22: warifu.v1.CompleteResponse
-	(*BatchCompleteRequest)(nil),  // 23: warifu.v1.BatchCompleteRequest
-	(*BatchCompleteResult)(nil),   // 24: warifu.v1.BatchCompleteResult
-	(*BatchCompleteResponse)(nil), // 25: warifu.v1.BatchCompleteResponse
-	(*ExtendItem)(nil),            // 26: warifu.v1.ExtendItem
-	(*ExtendRequest)(nil),         // 27: warifu.v1.ExtendRequest
-	(*ExtendAnswer)(nil),          // 28: warifu.v1.ExtendAnswer
-	(*ExtendResult)(nil),          // 29: warifu.v1.ExtendResult
-	(*ExtendResponse)(nil),        // 30: warifu.v1.ExtendResponse
-	(*ReleaseRequest)(nil),        // 31: warifu.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 32: warifu.v1.ReleaseResponse
-	(*ReconcileItem)(nil),         // 33: warifu.v1.ReconcileItem
-	(*ReconcileRequest)(nil),      // 34: warifu.v1.ReconcileRequest
-	(*ReconcileAnswer)(nil),       // 35: warifu.v1.ReconcileAnswer
-	(*ReconcileResult)(nil),       // 36: warifu.v1.ReconcileResult
-	(*ReconcileResponse)(nil),     // 37: warifu.v1.ReconcileResponse
-	(*LookupRequest)(nil),         // 38: warifu.v1.LookupRequest
-	(*ClaimRecord)(nil),           // 39: warifu.v1.ClaimRecord
-	(*LookupResponse)(nil),        // 40: warifu.v1.LookupResponse
-	(*GetPolicyRequest)(nil),      // 41: warifu.v1.GetPolicyRequest
-	(*Policy)(nil),                // 42: warifu.v1.Policy
-	(*GetPolicyResponse)(nil),     // 43: warifu.v1.GetPolicyResponse
-	nil,                           // 44: warifu.v1.Completion.MetadataEntry
-	nil,                           // 45: warifu.v1.StoredResult.MetadataEntry
-	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 47: google.protobuf.Duration
-	(*ItemError)(nil),             // 48: warifu.v1.ItemError
+	(*Gate)(nil),                  // 15: warifu.v1.Gate
+	(*Progress)(nil),              // 16: warifu.v1.Progress
+	(*Grant)(nil),                 // 17: warifu.v1.Grant
+	(*Doubt)(nil),                 // 18: warifu.v1.Doubt
+	(*ClaimResponse)(nil),         // 19: warifu.v1.ClaimResponse
+	(*BatchClaimRequest)(nil),     // 20: warifu.v1.BatchClaimRequest
+	(*BatchClaimResult)(nil),      // 21: warifu.v1.BatchClaimResult
+	(*BatchClaimResponse)(nil),    // 22: warifu.v1.BatchClaimResponse
+	(*CompleteRequest)(nil),       // 23: warifu.v1.CompleteRequest
+	(*CompleteResponse)(nil),      // 24: warifu.v1.CompleteResponse
+	(*BatchCompleteRequest)(nil),  // 25: warifu.v1.BatchCompleteRequest
+	(*BatchCompleteResult)(nil),   // 26: warifu.v1.BatchCompleteResult
+	(*BatchCompleteResponse)(nil), // 27: warifu.v1.BatchCompleteResponse
+	(*ExtendItem)(nil),            // 28: warifu.v1.ExtendItem
+	(*ExtendRequest)(nil),         // 29: warifu.v1.ExtendRequest
+	(*ExtendAnswer)(nil),          // 30: warifu.v1.ExtendAnswer
+	(*ExtendResult)(nil),          // 31: warifu.v1.ExtendResult
+	(*ExtendResponse)(nil),        // 32: warifu.v1.ExtendResponse
+	(*ReleaseRequest)(nil),        // 33: warifu.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 34: warifu.v1.ReleaseResponse
+	(*Failure)(nil),               // 35: warifu.v1.Failure
+	(*SaveItem)(nil),              // 36: warifu.v1.SaveItem
+	(*SaveRequest)(nil),           // 37: warifu.v1.SaveRequest
+	(*SaveAnswer)(nil),            // 38: warifu.v1.SaveAnswer
+	(*SaveResult)(nil),            // 39: warifu.v1.SaveResult
+	(*SaveResponse)(nil),          // 40: warifu.v1.SaveResponse
+	(*ReconcileItem)(nil),         // 41: warifu.v1.ReconcileItem
+	(*ReconcileRequest)(nil),      // 42: warifu.v1.ReconcileRequest
+	(*ReconcileAnswer)(nil),       // 43: warifu.v1.ReconcileAnswer
+	(*ReconcileResult)(nil),       // 44: warifu.v1.ReconcileResult
+	(*ReconcileResponse)(nil),     // 45: warifu.v1.ReconcileResponse
+	(*LookupRequest)(nil),         // 46: warifu.v1.LookupRequest
+	(*ClaimRecord)(nil),           // 47: warifu.v1.ClaimRecord
+	(*LookupResponse)(nil),        // 48: warifu.v1.LookupResponse
+	(*GetPolicyRequest)(nil),      // 49: warifu.v1.GetPolicyRequest
+	(*Policy)(nil),                // 50: warifu.v1.Policy
+	(*GetPolicyResponse)(nil),     // 51: warifu.v1.GetPolicyResponse
+	nil,                           // 52: warifu.v1.Completion.MetadataEntry
+	nil,                           // 53: warifu.v1.StoredResult.MetadataEntry
+	(*timestamppb.Timestamp)(nil), // 54: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 55: google.protobuf.Duration
+	(*ItemError)(nil),             // 56: warifu.v1.ItemError
 }
 var file_warifu_v1_claim_proto_depIdxs = []int32{
-	2,  // 0: warifu.v1.Completion.outcome:type_name -> warifu.v1.Outcome
-	44, // 1: warifu.v1.Completion.metadata:type_name -> warifu.v1.Completion.MetadataEntry
-	3,  // 2: warifu.v1.Completion.result_omitted:type_name -> warifu.v1.ResultOmitted
-	2,  // 3: warifu.v1.StoredResult.outcome:type_name -> warifu.v1.Outcome
-	45, // 4: warifu.v1.StoredResult.metadata:type_name -> warifu.v1.StoredResult.MetadataEntry
-	3,  // 5: warifu.v1.StoredResult.result_omitted:type_name -> warifu.v1.ResultOmitted
-	46, // 6: warifu.v1.StoredResult.completed_at:type_name -> google.protobuf.Timestamp
-	11, // 7: warifu.v1.ClaimRequest.digests:type_name -> warifu.v1.Digest
-	46, // 8: warifu.v1.ClaimRequest.event_time:type_name -> google.protobuf.Timestamp
-	47, // 9: warifu.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
-	47, // 10: warifu.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	12, // 11: warifu.v1.ClaimRequest.record:type_name -> warifu.v1.Completion
-	7,  // 12: warifu.v1.ClaimRequest.on_unavailable:type_name -> warifu.v1.OnUnavailable
-	47, // 13: warifu.v1.ClaimRequest.redelivery_window:type_name -> google.protobuf.Duration
-	1,  // 14: warifu.v1.Grant.takeover:type_name -> warifu.v1.Takeover
-	47, // 15: warifu.v1.Grant.lease_remaining:type_name -> google.protobuf.Duration
-	47, // 16: warifu.v1.Grant.waited:type_name -> google.protobuf.Duration
-	47, // 17: warifu.v1.Doubt.age:type_name -> google.protobuf.Duration
-	0,  // 18: warifu.v1.ClaimResponse.decision:type_name -> warifu.v1.Decision
-	15, // 19: warifu.v1.ClaimResponse.grant:type_name -> warifu.v1.Grant
-	13, // 20: warifu.v1.ClaimResponse.result:type_name -> warifu.v1.StoredResult
-	47, // 21: warifu.v1.ClaimResponse.retry_after:type_name -> google.protobuf.Duration
-	46, // 22: warifu.v1.ClaimResponse.expires_at:type_name -> google.protobuf.Timestamp
-	16, // 23: warifu.v1.ClaimResponse.doubt:type_name -> warifu.v1.Doubt
-	14, // 24: warifu.v1.BatchClaimRequest.items:type_name -> warifu.v1.ClaimRequest
-	17, // 25: warifu.v1.BatchClaimResult.claim:type_name -> warifu.v1.ClaimResponse
-	48, // 26: warifu.v1.BatchClaimResult.error:type_name -> warifu.v1.ItemError
-	19, // 27: warifu.v1.BatchClaimResponse.results:type_name -> warifu.v1.BatchClaimResult
-	12, // 28: warifu.v1.CompleteRequest.completion:type_name -> warifu.v1.Completion
-	5,  // 29: warifu.v1.CompleteResponse.status:type_name -> warifu.v1.Status
-	4,  // 30: warifu.v1.CompleteResponse.state:type_name -> warifu.v1.State
-	46, // 31: warifu.v1.CompleteResponse.expires_at:type_name -> google.protobuf.Timestamp
-	21, // 32: warifu.v1.BatchCompleteRequest.items:type_name -> warifu.v1.CompleteRequest
-	22, // 33: warifu.v1.BatchCompleteResult.complete:type_name -> warifu.v1.CompleteResponse
-	48, // 34: warifu.v1.BatchCompleteResult.error:type_name -> warifu.v1.ItemError
-	24, // 35: warifu.v1.BatchCompleteResponse.results:type_name -> warifu.v1.BatchCompleteResult
-	47, // 36: warifu.v1.ExtendItem.lease:type_name -> google.protobuf.Duration
-	26, // 37: warifu.v1.ExtendRequest.items:type_name -> warifu.v1.ExtendItem
-	5,  // 38: warifu.v1.ExtendAnswer.status:type_name -> warifu.v1.Status
-	4,  // 39: warifu.v1.ExtendAnswer.state:type_name -> warifu.v1.State
-	47, // 40: warifu.v1.ExtendAnswer.lease_remaining:type_name -> google.protobuf.Duration
-	28, // 41: warifu.v1.ExtendResult.extend:type_name -> warifu.v1.ExtendAnswer
-	48, // 42: warifu.v1.ExtendResult.error:type_name -> warifu.v1.ItemError
-	29, // 43: warifu.v1.ExtendResponse.results:type_name -> warifu.v1.ExtendResult
-	5,  // 44: warifu.v1.ReleaseResponse.status:type_name -> warifu.v1.Status
-	4,  // 45: warifu.v1.ReleaseResponse.state:type_name -> warifu.v1.State
-	11, // 46: warifu.v1.ReconcileItem.digests:type_name -> warifu.v1.Digest
-	9,  // 47: warifu.v1.ReconcileItem.evidence:type_name -> warifu.v1.Evidence
-	46, // 48: warifu.v1.ReconcileItem.ran_at:type_name -> google.protobuf.Timestamp
-	12, // 49: warifu.v1.ReconcileItem.completion:type_name -> warifu.v1.Completion
-	33, // 50: warifu.v1.ReconcileRequest.items:type_name -> warifu.v1.ReconcileItem
-	10, // 51: warifu.v1.ReconcileAnswer.settlement:type_name -> warifu.v1.Settlement
-	4,  // 52: warifu.v1.ReconcileAnswer.state:type_name -> warifu.v1.State
-	35, // 53: warifu.v1.ReconcileResult.reconcile:type_name -> warifu.v1.ReconcileAnswer
-	48, // 54: warifu.v1.ReconcileResult.error:type_name -> warifu.v1.ItemError
-	36, // 55: warifu.v1.ReconcileResponse.results:type_name -> warifu.v1.ReconcileResult
-	4,  // 56: warifu.v1.ClaimRecord.state:type_name -> warifu.v1.State
-	1,  // 57: warifu.v1.ClaimRecord.takeover:type_name -> warifu.v1.Takeover
-	46, // 58: warifu.v1.ClaimRecord.claimed_at:type_name -> google.protobuf.Timestamp
-	46, // 59: warifu.v1.ClaimRecord.granted_at:type_name -> google.protobuf.Timestamp
-	46, // 60: warifu.v1.ClaimRecord.lease_until:type_name -> google.protobuf.Timestamp
-	46, // 61: warifu.v1.ClaimRecord.expires_at:type_name -> google.protobuf.Timestamp
-	46, // 62: warifu.v1.ClaimRecord.event_time:type_name -> google.protobuf.Timestamp
-	13, // 63: warifu.v1.ClaimRecord.result:type_name -> warifu.v1.StoredResult
-	6,  // 64: warifu.v1.ClaimRecord.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
-	39, // 65: warifu.v1.LookupResponse.record:type_name -> warifu.v1.ClaimRecord
-	6,  // 66: warifu.v1.Policy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
-	7,  // 67: warifu.v1.Policy.on_unavailable:type_name -> warifu.v1.OnUnavailable
-	47, // 68: warifu.v1.Policy.redelivery_window:type_name -> google.protobuf.Duration
-	47, // 69: warifu.v1.Policy.retention:type_name -> google.protobuf.Duration
-	47, // 70: warifu.v1.Policy.lease_default:type_name -> google.protobuf.Duration
-	47, // 71: warifu.v1.Policy.lease_max:type_name -> google.protobuf.Duration
-	47, // 72: warifu.v1.Policy.hold_max:type_name -> google.protobuf.Duration
-	8,  // 73: warifu.v1.Policy.on_too_old:type_name -> warifu.v1.OnTooOld
-	42, // 74: warifu.v1.GetPolicyResponse.policy:type_name -> warifu.v1.Policy
-	47, // 75: warifu.v1.GetPolicyResponse.refresh_after:type_name -> google.protobuf.Duration
-	47, // 76: warifu.v1.GetPolicyResponse.redelivery_window_max:type_name -> google.protobuf.Duration
-	14, // 77: warifu.v1.ClaimService.Claim:input_type -> warifu.v1.ClaimRequest
-	18, // 78: warifu.v1.ClaimService.BatchClaim:input_type -> warifu.v1.BatchClaimRequest
-	21, // 79: warifu.v1.ClaimService.Complete:input_type -> warifu.v1.CompleteRequest
-	23, // 80: warifu.v1.ClaimService.BatchComplete:input_type -> warifu.v1.BatchCompleteRequest
-	27, // 81: warifu.v1.ClaimService.Extend:input_type -> warifu.v1.ExtendRequest
-	31, // 82: warifu.v1.ClaimService.Release:input_type -> warifu.v1.ReleaseRequest
-	34, // 83: warifu.v1.ClaimService.Reconcile:input_type -> warifu.v1.ReconcileRequest
-	38, // 84: warifu.v1.ClaimService.Lookup:input_type -> warifu.v1.LookupRequest
-	41, // 85: warifu.v1.ClaimService.GetPolicy:input_type -> warifu.v1.GetPolicyRequest
-	17, // 86: warifu.v1.ClaimService.Claim:output_type -> warifu.v1.ClaimResponse
-	20, // 87: warifu.v1.ClaimService.BatchClaim:output_type -> warifu.v1.BatchClaimResponse
-	22, // 88: warifu.v1.ClaimService.Complete:output_type -> warifu.v1.CompleteResponse
-	25, // 89: warifu.v1.ClaimService.BatchComplete:output_type -> warifu.v1.BatchCompleteResponse
-	30, // 90: warifu.v1.ClaimService.Extend:output_type -> warifu.v1.ExtendResponse
-	32, // 91: warifu.v1.ClaimService.Release:output_type -> warifu.v1.ReleaseResponse
-	37, // 92: warifu.v1.ClaimService.Reconcile:output_type -> warifu.v1.ReconcileResponse
-	40, // 93: warifu.v1.ClaimService.Lookup:output_type -> warifu.v1.LookupResponse
-	43, // 94: warifu.v1.ClaimService.GetPolicy:output_type -> warifu.v1.GetPolicyResponse
-	86, // [86:95] is the sub-list for method output_type
-	77, // [77:86] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	2,   // 0: warifu.v1.Completion.outcome:type_name -> warifu.v1.Outcome
+	52,  // 1: warifu.v1.Completion.metadata:type_name -> warifu.v1.Completion.MetadataEntry
+	3,   // 2: warifu.v1.Completion.result_omitted:type_name -> warifu.v1.ResultOmitted
+	2,   // 3: warifu.v1.StoredResult.outcome:type_name -> warifu.v1.Outcome
+	53,  // 4: warifu.v1.StoredResult.metadata:type_name -> warifu.v1.StoredResult.MetadataEntry
+	3,   // 5: warifu.v1.StoredResult.result_omitted:type_name -> warifu.v1.ResultOmitted
+	54,  // 6: warifu.v1.StoredResult.completed_at:type_name -> google.protobuf.Timestamp
+	11,  // 7: warifu.v1.ClaimRequest.digests:type_name -> warifu.v1.Digest
+	54,  // 8: warifu.v1.ClaimRequest.event_time:type_name -> google.protobuf.Timestamp
+	55,  // 9: warifu.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
+	55,  // 10: warifu.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	12,  // 11: warifu.v1.ClaimRequest.record:type_name -> warifu.v1.Completion
+	7,   // 12: warifu.v1.ClaimRequest.on_unavailable:type_name -> warifu.v1.OnUnavailable
+	55,  // 13: warifu.v1.ClaimRequest.redelivery_window:type_name -> google.protobuf.Duration
+	15,  // 14: warifu.v1.ClaimRequest.gate:type_name -> warifu.v1.Gate
+	55,  // 15: warifu.v1.Progress.age:type_name -> google.protobuf.Duration
+	55,  // 16: warifu.v1.Progress.due_in:type_name -> google.protobuf.Duration
+	1,   // 17: warifu.v1.Grant.takeover:type_name -> warifu.v1.Takeover
+	55,  // 18: warifu.v1.Grant.lease_remaining:type_name -> google.protobuf.Duration
+	55,  // 19: warifu.v1.Grant.waited:type_name -> google.protobuf.Duration
+	55,  // 20: warifu.v1.Doubt.age:type_name -> google.protobuf.Duration
+	0,   // 21: warifu.v1.ClaimResponse.decision:type_name -> warifu.v1.Decision
+	17,  // 22: warifu.v1.ClaimResponse.grant:type_name -> warifu.v1.Grant
+	13,  // 23: warifu.v1.ClaimResponse.result:type_name -> warifu.v1.StoredResult
+	55,  // 24: warifu.v1.ClaimResponse.retry_after:type_name -> google.protobuf.Duration
+	54,  // 25: warifu.v1.ClaimResponse.expires_at:type_name -> google.protobuf.Timestamp
+	18,  // 26: warifu.v1.ClaimResponse.doubt:type_name -> warifu.v1.Doubt
+	16,  // 27: warifu.v1.ClaimResponse.progress:type_name -> warifu.v1.Progress
+	14,  // 28: warifu.v1.BatchClaimRequest.items:type_name -> warifu.v1.ClaimRequest
+	19,  // 29: warifu.v1.BatchClaimResult.claim:type_name -> warifu.v1.ClaimResponse
+	56,  // 30: warifu.v1.BatchClaimResult.error:type_name -> warifu.v1.ItemError
+	21,  // 31: warifu.v1.BatchClaimResponse.results:type_name -> warifu.v1.BatchClaimResult
+	12,  // 32: warifu.v1.CompleteRequest.completion:type_name -> warifu.v1.Completion
+	5,   // 33: warifu.v1.CompleteResponse.status:type_name -> warifu.v1.Status
+	4,   // 34: warifu.v1.CompleteResponse.state:type_name -> warifu.v1.State
+	54,  // 35: warifu.v1.CompleteResponse.expires_at:type_name -> google.protobuf.Timestamp
+	23,  // 36: warifu.v1.BatchCompleteRequest.items:type_name -> warifu.v1.CompleteRequest
+	24,  // 37: warifu.v1.BatchCompleteResult.complete:type_name -> warifu.v1.CompleteResponse
+	56,  // 38: warifu.v1.BatchCompleteResult.error:type_name -> warifu.v1.ItemError
+	26,  // 39: warifu.v1.BatchCompleteResponse.results:type_name -> warifu.v1.BatchCompleteResult
+	55,  // 40: warifu.v1.ExtendItem.lease:type_name -> google.protobuf.Duration
+	28,  // 41: warifu.v1.ExtendRequest.items:type_name -> warifu.v1.ExtendItem
+	5,   // 42: warifu.v1.ExtendAnswer.status:type_name -> warifu.v1.Status
+	4,   // 43: warifu.v1.ExtendAnswer.state:type_name -> warifu.v1.State
+	55,  // 44: warifu.v1.ExtendAnswer.lease_remaining:type_name -> google.protobuf.Duration
+	30,  // 45: warifu.v1.ExtendResult.extend:type_name -> warifu.v1.ExtendAnswer
+	56,  // 46: warifu.v1.ExtendResult.error:type_name -> warifu.v1.ItemError
+	31,  // 47: warifu.v1.ExtendResponse.results:type_name -> warifu.v1.ExtendResult
+	5,   // 48: warifu.v1.ReleaseResponse.status:type_name -> warifu.v1.Status
+	4,   // 49: warifu.v1.ReleaseResponse.state:type_name -> warifu.v1.State
+	55,  // 50: warifu.v1.Failure.due_in:type_name -> google.protobuf.Duration
+	35,  // 51: warifu.v1.SaveItem.failure:type_name -> warifu.v1.Failure
+	36,  // 52: warifu.v1.SaveRequest.items:type_name -> warifu.v1.SaveItem
+	5,   // 53: warifu.v1.SaveAnswer.status:type_name -> warifu.v1.Status
+	4,   // 54: warifu.v1.SaveAnswer.state:type_name -> warifu.v1.State
+	38,  // 55: warifu.v1.SaveResult.save:type_name -> warifu.v1.SaveAnswer
+	56,  // 56: warifu.v1.SaveResult.error:type_name -> warifu.v1.ItemError
+	39,  // 57: warifu.v1.SaveResponse.results:type_name -> warifu.v1.SaveResult
+	11,  // 58: warifu.v1.ReconcileItem.digests:type_name -> warifu.v1.Digest
+	9,   // 59: warifu.v1.ReconcileItem.evidence:type_name -> warifu.v1.Evidence
+	54,  // 60: warifu.v1.ReconcileItem.ran_at:type_name -> google.protobuf.Timestamp
+	12,  // 61: warifu.v1.ReconcileItem.completion:type_name -> warifu.v1.Completion
+	41,  // 62: warifu.v1.ReconcileRequest.items:type_name -> warifu.v1.ReconcileItem
+	10,  // 63: warifu.v1.ReconcileAnswer.settlement:type_name -> warifu.v1.Settlement
+	4,   // 64: warifu.v1.ReconcileAnswer.state:type_name -> warifu.v1.State
+	43,  // 65: warifu.v1.ReconcileResult.reconcile:type_name -> warifu.v1.ReconcileAnswer
+	56,  // 66: warifu.v1.ReconcileResult.error:type_name -> warifu.v1.ItemError
+	44,  // 67: warifu.v1.ReconcileResponse.results:type_name -> warifu.v1.ReconcileResult
+	4,   // 68: warifu.v1.ClaimRecord.state:type_name -> warifu.v1.State
+	1,   // 69: warifu.v1.ClaimRecord.takeover:type_name -> warifu.v1.Takeover
+	54,  // 70: warifu.v1.ClaimRecord.claimed_at:type_name -> google.protobuf.Timestamp
+	54,  // 71: warifu.v1.ClaimRecord.granted_at:type_name -> google.protobuf.Timestamp
+	54,  // 72: warifu.v1.ClaimRecord.lease_until:type_name -> google.protobuf.Timestamp
+	54,  // 73: warifu.v1.ClaimRecord.expires_at:type_name -> google.protobuf.Timestamp
+	54,  // 74: warifu.v1.ClaimRecord.event_time:type_name -> google.protobuf.Timestamp
+	13,  // 75: warifu.v1.ClaimRecord.result:type_name -> warifu.v1.StoredResult
+	6,   // 76: warifu.v1.ClaimRecord.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
+	16,  // 77: warifu.v1.ClaimRecord.progress:type_name -> warifu.v1.Progress
+	47,  // 78: warifu.v1.LookupResponse.record:type_name -> warifu.v1.ClaimRecord
+	6,   // 79: warifu.v1.Policy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
+	7,   // 80: warifu.v1.Policy.on_unavailable:type_name -> warifu.v1.OnUnavailable
+	55,  // 81: warifu.v1.Policy.redelivery_window:type_name -> google.protobuf.Duration
+	55,  // 82: warifu.v1.Policy.retention:type_name -> google.protobuf.Duration
+	55,  // 83: warifu.v1.Policy.lease_default:type_name -> google.protobuf.Duration
+	55,  // 84: warifu.v1.Policy.lease_max:type_name -> google.protobuf.Duration
+	55,  // 85: warifu.v1.Policy.hold_max:type_name -> google.protobuf.Duration
+	8,   // 86: warifu.v1.Policy.on_too_old:type_name -> warifu.v1.OnTooOld
+	50,  // 87: warifu.v1.GetPolicyResponse.policy:type_name -> warifu.v1.Policy
+	55,  // 88: warifu.v1.GetPolicyResponse.refresh_after:type_name -> google.protobuf.Duration
+	55,  // 89: warifu.v1.GetPolicyResponse.redelivery_window_max:type_name -> google.protobuf.Duration
+	14,  // 90: warifu.v1.ClaimService.Claim:input_type -> warifu.v1.ClaimRequest
+	20,  // 91: warifu.v1.ClaimService.BatchClaim:input_type -> warifu.v1.BatchClaimRequest
+	23,  // 92: warifu.v1.ClaimService.Complete:input_type -> warifu.v1.CompleteRequest
+	25,  // 93: warifu.v1.ClaimService.BatchComplete:input_type -> warifu.v1.BatchCompleteRequest
+	29,  // 94: warifu.v1.ClaimService.Extend:input_type -> warifu.v1.ExtendRequest
+	33,  // 95: warifu.v1.ClaimService.Release:input_type -> warifu.v1.ReleaseRequest
+	37,  // 96: warifu.v1.ClaimService.Save:input_type -> warifu.v1.SaveRequest
+	42,  // 97: warifu.v1.ClaimService.Reconcile:input_type -> warifu.v1.ReconcileRequest
+	46,  // 98: warifu.v1.ClaimService.Lookup:input_type -> warifu.v1.LookupRequest
+	49,  // 99: warifu.v1.ClaimService.GetPolicy:input_type -> warifu.v1.GetPolicyRequest
+	19,  // 100: warifu.v1.ClaimService.Claim:output_type -> warifu.v1.ClaimResponse
+	22,  // 101: warifu.v1.ClaimService.BatchClaim:output_type -> warifu.v1.BatchClaimResponse
+	24,  // 102: warifu.v1.ClaimService.Complete:output_type -> warifu.v1.CompleteResponse
+	27,  // 103: warifu.v1.ClaimService.BatchComplete:output_type -> warifu.v1.BatchCompleteResponse
+	32,  // 104: warifu.v1.ClaimService.Extend:output_type -> warifu.v1.ExtendResponse
+	34,  // 105: warifu.v1.ClaimService.Release:output_type -> warifu.v1.ReleaseResponse
+	40,  // 106: warifu.v1.ClaimService.Save:output_type -> warifu.v1.SaveResponse
+	45,  // 107: warifu.v1.ClaimService.Reconcile:output_type -> warifu.v1.ReconcileResponse
+	48,  // 108: warifu.v1.ClaimService.Lookup:output_type -> warifu.v1.LookupResponse
+	51,  // 109: warifu.v1.ClaimService.GetPolicy:output_type -> warifu.v1.GetPolicyResponse
+	100, // [100:110] is the sub-list for method output_type
+	90,  // [90:100] is the sub-list for method input_type
+	90,  // [90:90] is the sub-list for extension type_name
+	90,  // [90:90] is the sub-list for extension extendee
+	0,   // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_claim_proto_init() }
@@ -3924,22 +4589,26 @@ func file_warifu_v1_claim_proto_init() {
 	}
 	file_warifu_v1_error_proto_init()
 	file_warifu_v1_claim_proto_msgTypes[3].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[6].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[8].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[8].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[10].OneofWrappers = []any{
 		(*BatchClaimResult_Claim)(nil),
 		(*BatchClaimResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[11].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[13].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[13].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[15].OneofWrappers = []any{
 		(*BatchCompleteResult_Complete)(nil),
 		(*BatchCompleteResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[15].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[18].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[17].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[20].OneofWrappers = []any{
 		(*ExtendResult_Extend)(nil),
 		(*ExtendResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[25].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[28].OneofWrappers = []any{
+		(*SaveResult_Save)(nil),
+		(*SaveResult_Error)(nil),
+	}
+	file_warifu_v1_claim_proto_msgTypes[33].OneofWrappers = []any{
 		(*ReconcileResult_Reconcile)(nil),
 		(*ReconcileResult_Error)(nil),
 	}
@@ -3949,7 +4618,7 @@ func file_warifu_v1_claim_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warifu_v1_claim_proto_rawDesc), len(file_warifu_v1_claim_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   35,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

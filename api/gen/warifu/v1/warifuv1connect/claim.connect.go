@@ -45,6 +45,8 @@ const (
 	ClaimServiceExtendProcedure = "/warifu.v1.ClaimService/Extend"
 	// ClaimServiceReleaseProcedure is the procedure name of the ClaimService's Release RPC.
 	ClaimServiceReleaseProcedure = "/warifu.v1.ClaimService/Release"
+	// ClaimServiceSaveProcedure is the procedure name of the ClaimService's Save RPC.
+	ClaimServiceSaveProcedure = "/warifu.v1.ClaimService/Save"
 	// ClaimServiceReconcileProcedure is the procedure name of the ClaimService's Reconcile RPC.
 	ClaimServiceReconcileProcedure = "/warifu.v1.ClaimService/Reconcile"
 	// ClaimServiceLookupProcedure is the procedure name of the ClaimService's Lookup RPC.
@@ -102,6 +104,14 @@ var (
 			IdempotencyLevel: connect.IdempotencyIdempotent,
 		}
 	})
+	claimServiceSaveSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType:       connect.StreamTypeUnary,
+			Schema:           v1.File_warifu_v1_claim_proto.Services().ByName("ClaimService").Methods().ByName("Save"),
+			Procedure:        ClaimServiceSaveProcedure,
+			IdempotencyLevel: connect.IdempotencyIdempotent,
+		}
+	})
 	claimServiceReconcileSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType:       connect.StreamTypeUnary,
@@ -145,6 +155,9 @@ type ClaimServiceClient interface {
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
 	// Release gives up a grant without storing an outcome. The next claim is granted.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
+	// Save stores the progress of up to 500 attempts. It is accepted after the lease has
+	// expired too, until the event is granted again, completed or forgotten.
+	Save(context.Context, *v1.SaveRequest) (*v1.SaveResponse, error)
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs
 	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
@@ -180,6 +193,9 @@ type ClaimServiceHandler interface {
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
 	// Release gives up a grant without storing an outcome. The next claim is granted.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
+	// Save stores the progress of up to 500 attempts. It is accepted after the lease has
+	// expired too, until the event is granted again, completed or forgotten.
+	Save(context.Context, *v1.SaveRequest) (*v1.SaveResponse, error)
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs
 	// and at most 1 MiB. Each item gets its own result, in request order. Sending a
@@ -202,6 +218,7 @@ func RegisterClaimServiceHandler(server *connect.Server, svc ClaimServiceHandler
 		connect.Method{Spec: claimServiceBatchCompleteSpec(), Handler: adapter.batchComplete},
 		connect.Method{Spec: claimServiceExtendSpec(), Handler: adapter.extend},
 		connect.Method{Spec: claimServiceReleaseSpec(), Handler: adapter.release},
+		connect.Method{Spec: claimServiceSaveSpec(), Handler: adapter.save},
 		connect.Method{Spec: claimServiceReconcileSpec(), Handler: adapter.reconcile},
 		connect.Method{Spec: claimServiceLookupSpec(), Handler: adapter.lookup},
 		connect.Method{Spec: claimServiceGetPolicySpec(), Handler: adapter.getPolicy},
@@ -233,6 +250,10 @@ func (UnimplementedClaimServiceHandler) Extend(context.Context, *v1.ExtendReques
 
 func (UnimplementedClaimServiceHandler) Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "warifu.v1.ClaimService.Release is not implemented")
+}
+
+func (UnimplementedClaimServiceHandler) Save(context.Context, *v1.SaveRequest) (*v1.SaveResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "warifu.v1.ClaimService.Save is not implemented")
 }
 
 func (UnimplementedClaimServiceHandler) Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error) {
@@ -294,6 +315,14 @@ func (c *claimServiceClient) Extend(ctx context.Context, req *v1.ExtendRequest) 
 func (c *claimServiceClient) Release(ctx context.Context, req *v1.ReleaseRequest) (*v1.ReleaseResponse, error) {
 	var res v1.ReleaseResponse
 	if err := c.client.CallUnary(ctx, claimServiceReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *claimServiceClient) Save(ctx context.Context, req *v1.SaveRequest) (*v1.SaveResponse, error) {
+	var res v1.SaveResponse
+	if err := c.client.CallUnary(ctx, claimServiceSaveSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -391,6 +420,18 @@ func (h claimServiceHandler) release(ctx context.Context, _ connect.Spec, stream
 		return err
 	}
 	res, err := h.svc.Release(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h claimServiceHandler) save(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SaveRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Save(ctx, &req)
 	if err != nil {
 		return err
 	}

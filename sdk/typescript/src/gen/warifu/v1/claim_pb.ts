@@ -24,7 +24,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim.proto.
  */
 export const file_warifu_v1_claim: GenFile = /*@__PURE__*/
-  fileDesc(/*@__PURE__*/ btoa("\x0a\x15warifu\x2fv1\x2fclaim.proto\x12\x09warifu.v1\x22\x27\x0a\x06Digest\x12\x0e\x0a\x06scheme\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x0c\x22\x88\x02\x0a\x0aCompletion\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x125\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x23.warifu.v1.Completion.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x12\x15\x0a\x0dresult_sha256\x18\x06 \x01\x28\x0c\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xa7\x02\x0a\x0cStoredResult\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x127\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x25.warifu.v1.StoredResult.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x120\x0a\x0ccompleted_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xf2\x04\x0a\x0cClaimRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x123\x0a\x0aevent_time\x18\x05 \x01\x28\x0b2\x1a.google.protobuf.TimestampH\x00\x88\x01\x01\x12\x2d\x0a\x05lease\x18\x06 \x01\x28\x0b2\x19.google.protobuf.DurationH\x01\x88\x01\x01\x12\x2c\x0a\x04wait\x18\x07 \x01\x28\x0b2\x19.google.protobuf.DurationH\x02\x88\x01\x01\x12\x25\x0a\x06record\x18\x08 \x01\x28\x0b2\x15.warifu.v1.Completion\x120\x0a\x0eon_unavailable\x18\x09 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x12\x16\x0a\x0ehistory_worker\x18\x0a \x01\x28\x09\x12\x18\x0a\x10history_trace_id\x18\x0b \x01\x28\x09\x12\x19\x0a\x11history_operation\x18\x0c \x01\x28\x09\x12\x19\x0a\x11history_reference\x18\x0d \x01\x28\x09\x12\x15\x0a\x0drecover_fence\x18\x0e \x01\x28\x03\x12\x10\x0a\x08observed\x18\x0f \x01\x28\x08\x12\x17\x0a\x0fhas_alternative\x18\x10 \x01\x28\x08\x129\x0a\x11redelivery_window\x18\x11 \x01\x28\x0b2\x19.google.protobuf.DurationH\x03\x88\x01\x01B\x0d\x0a\x0b_event_timeB\x08\x0a\x06_leaseB\x07\x0a\x05_waitB\x14\x0a\x12_redelivery_window\x22\xd3\x01\x0a\x05Grant\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x25\x0a\x08takeover\x18\x03 \x01\x28\x0e2\x13.warifu.v1.Takeover\x122\x0a\x0flease_remaining\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08recorded\x18\x05 \x01\x28\x08\x12\x12\x0a\x0aattempt_id\x18\x06 \x01\x28\x09\x12\x29\x0a\x06waited\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x22O\x0a\x05Doubt\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x22\xf8\x02\x0a\x0dClaimResponse\x12\x25\x0a\x08decision\x18\x01 \x01\x28\x0e2\x13.warifu.v1.Decision\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05grant\x18\x06 \x01\x28\x0b2\x10.warifu.v1.Grant\x12\x27\x0a\x06result\x18\x07 \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x13\x0a\x0bown_attempt\x18\x08 \x01\x28\x08\x12.\x0a\x0bretry_after\x18\x09 \x01\x28\x0b2\x19.google.protobuf.Duration\x12.\x0a\x0aexpires_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x1f\x0a\x05doubt\x18\x0b \x01\x28\x0b2\x10.warifu.v1.DoubtB\x0b\x0a\x09_accepted\x22\x3b\x0a\x11BatchClaimRequest\x12\x26\x0a\x05items\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ClaimRequest\x22n\x0a\x10BatchClaimResult\x12\x29\x0a\x05claim\x18\x01 \x01\x28\x0b2\x18.warifu.v1.ClaimResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22B\x0a\x12BatchClaimResponse\x12\x2c\x0a\x07results\x18\x01 \x03\x28\x0b2\x1b.warifu.v1.BatchClaimResult\x22\x83\x01\x0a\x0fCompleteRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x29\x0a\x0acompletion\x18\x05 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\xe8\x01\x0a\x10CompleteResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x06 \x01\x28\x0e2\x10.warifu.v1.State\x12.\x0a\x0aexpires_at\x18\x07 \x01\x28\x0b2\x1a.google.protobuf.TimestampB\x0b\x0a\x09_accepted\x22A\x0a\x14BatchCompleteRequest\x12\x29\x0a\x05items\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.CompleteRequest\x22w\x0a\x13BatchCompleteResult\x12\x2f\x0a\x08complete\x18\x01 \x01\x28\x0b2\x1b.warifu.v1.CompleteResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22H\x0a\x15BatchCompleteResponse\x12\x2f\x0a\x07results\x18\x01 \x03\x28\x0b2\x1e.warifu.v1.BatchCompleteResult\x22\x8c\x01\x0a\x0aExtendItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x2d\x0a\x05lease\x18\x05 \x01\x28\x0b2\x19.google.protobuf.DurationH\x00\x88\x01\x01B\x08\x0a\x06_lease\x225\x0a\x0dExtendRequest\x12\x24\x0a\x05items\x18\x01 \x03\x28\x0b2\x15.warifu.v1.ExtendItem\x22\xaa\x01\x0a\x0cExtendAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x122\x0a\x0flease_remaining\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x22j\x0a\x0cExtendResult\x12\x29\x0a\x06extend\x18\x01 \x01\x28\x0b2\x17.warifu.v1.ExtendAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22T\x0a\x0eExtendResponse\x12\x28\x0a\x07results\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ExtendResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22W\x0a\x0eReleaseRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x22\x93\x01\x0a\x0fReleaseResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x18\x0a\x10protocol_version\x18\x04 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x22\xe9\x01\x0a\x0dReconcileItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x12\x25\x0a\x08evidence\x18\x05 \x01\x28\x0e2\x13.warifu.v1.Evidence\x12\x2a\x0a\x06ran_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x29\x0a\x0acompletion\x18\x07 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\x3b\x0a\x10ReconcileRequest\x12\x27\x0a\x05items\x18\x01 \x03\x28\x0b2\x18.warifu.v1.ReconcileItem\x22\xa9\x01\x0a\x0fReconcileAnswer\x12\x29\x0a\x0asettlement\x18\x01 \x01\x28\x0e2\x15.warifu.v1.Settlement\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0afinding_id\x18\x06 \x01\x28\x09\x22s\x0a\x0fReconcileResult\x12\x2f\x0a\x09reconcile\x18\x01 \x01\x28\x0b2\x1a.warifu.v1.ReconcileAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22Z\x0a\x11ReconcileResponse\x12\x2b\x0a\x07results\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.ReconcileResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x223\x0a\x0dLookupRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x22\xb4\x04\x0a\x0bClaimRecord\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x03 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x0f\x0a\x07attempt\x18\x05 \x01\x28\x0d\x12\x0d\x0a\x05fence\x18\x06 \x01\x28\x03\x12\x25\x0a\x08takeover\x18\x07 \x01\x28\x0e2\x13.warifu.v1.Takeover\x12\x16\x0a\x0edigest_schemes\x18\x08 \x03\x28\x09\x12.\x0a\x0aclaimed_at\x18\x09 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0agranted_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x2f\x0a\x0blease_until\x18\x0b \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aexpires_at\x18\x0c \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aevent_time\x18\x0d \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x27\x0a\x06result\x18\x0e \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x2d\x0a\x0don_lease_loss\x18\x0f \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x12\x11\x0a\x09operation\x18\x10 \x01\x28\x09\x12\x11\x0a\x09reference\x18\x11 \x01\x28\x09\x22R\x0a\x0eLookupResponse\x12\x26\x0a\x06record\x18\x01 \x01\x28\x0b2\x16.warifu.v1.ClaimRecord\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\x24\x0a\x10GetPolicyRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x22\x9b\x04\x0a\x06Policy\x12\x2d\x0a\x0don_lease_loss\x18\x01 \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x120\x0a\x0eon_unavailable\x18\x02 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x124\x0a\x11redelivery_window\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09retention\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x120\x0a\x0dlease_default\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09lease_max\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2b\x0a\x08hold_max\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x14\x0a\x0cattempts_max\x18\x08 \x01\x28\x0d\x12\x18\x0a\x10result_bytes_max\x18\x09 \x01\x28\x0d\x12\x17\x0a\x0fdigest_required\x18\x0a \x01\x28\x08\x12\x1f\x0a\x17accept_no_common_scheme\x18\x0b \x01\x28\x08\x12\x0f\x0a\x07sliding\x18\x0c \x01\x28\x08\x12\x27\x0a\x0aon_too_old\x18\x0d \x01\x28\x0e2\x13.warifu.v1.OnTooOld\x12\x1b\x0a\x13event_time_required\x18\x0e \x01\x28\x08\x22\x81\x02\x0a\x11GetPolicyResponse\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x21\x0a\x06policy\x18\x02 \x01\x28\x0b2\x11.warifu.v1.Policy\x12\x0f\x0a\x07version\x18\x03 \x01\x28\x09\x12\x10\x0a\x08declared\x18\x04 \x01\x28\x08\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x120\x0a\x0drefresh_after\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0e\x0a\x06labels\x18\x07 \x03\x28\x09\x128\x0a\x15redelivery_window_max\x18\x08 \x01\x28\x0b2\x19.google.protobuf.Duration\x2a\x24\x0a\x08Decision\x12\x18\x0a\x14DECISION_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Takeover\x12\x18\x0a\x14TAKEOVER_UNSPECIFIED\x10\x00\x2a\x22\x0a\x07Outcome\x12\x17\x0a\x13OUTCOME_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dResultOmitted\x12\x1e\x0a\x1aRESULT_OMITTED_UNSPECIFIED\x10\x00\x2a\x1e\x0a\x05State\x12\x15\x0a\x11STATE_UNSPECIFIED\x10\x00\x2a \x0a\x06Status\x12\x16\x0a\x12STATUS_UNSPECIFIED\x10\x00\x2a\x2c\x0a\x0bOnLeaseLoss\x12\x1d\x0a\x19ON_LEASE_LOSS_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dOnUnavailable\x12\x1e\x0a\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x2a\x26\x0a\x08OnTooOld\x12\x1a\x0a\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Evidence\x12\x18\x0a\x14EVIDENCE_UNSPECIFIED\x10\x00\x2a\x28\x0a\x0aSettlement\x12\x1a\x0a\x16SETTLEMENT_UNSPECIFIED\x10\x002\xfe\x04\x0a\x0cClaimService\x12\x3a\x0a\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\x12I\x0a\x0aBatchClaim\x12\x1c.warifu.v1.BatchClaimRequest\x1a\x1d.warifu.v1.BatchClaimResponse\x12C\x0a\x08Complete\x12\x1a.warifu.v1.CompleteRequest\x1a\x1b.warifu.v1.CompleteResponse\x12R\x0a\x0dBatchComplete\x12\x1f.warifu.v1.BatchCompleteRequest\x1a .warifu.v1.BatchCompleteResponse\x12\x3d\x0a\x06Extend\x12\x18.warifu.v1.ExtendRequest\x1a\x19.warifu.v1.ExtendResponse\x12\x40\x0a\x07Release\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\x12F\x0a\x09Reconcile\x12\x1b.warifu.v1.ReconcileRequest\x1a\x1c.warifu.v1.ReconcileResponse\x12\x3d\x0a\x06Lookup\x12\x18.warifu.v1.LookupRequest\x1a\x19.warifu.v1.LookupResponse\x12F\x0a\x09GetPolicy\x12\x1b.warifu.v1.GetPolicyRequest\x1a\x1c.warifu.v1.GetPolicyResponseb\x06proto3"), [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
+  fileDesc(/*@__PURE__*/ btoa("\x0a\x15warifu\x2fv1\x2fclaim.proto\x12\x09warifu.v1\x22\x27\x0a\x06Digest\x12\x0e\x0a\x06scheme\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x0c\x22\x88\x02\x0a\x0aCompletion\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x125\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x23.warifu.v1.Completion.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x12\x15\x0a\x0dresult_sha256\x18\x06 \x01\x28\x0c\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xa7\x02\x0a\x0cStoredResult\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x127\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x25.warifu.v1.StoredResult.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x120\x0a\x0ccompleted_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\x91\x05\x0a\x0cClaimRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x123\x0a\x0aevent_time\x18\x05 \x01\x28\x0b2\x1a.google.protobuf.TimestampH\x00\x88\x01\x01\x12\x2d\x0a\x05lease\x18\x06 \x01\x28\x0b2\x19.google.protobuf.DurationH\x01\x88\x01\x01\x12\x2c\x0a\x04wait\x18\x07 \x01\x28\x0b2\x19.google.protobuf.DurationH\x02\x88\x01\x01\x12\x25\x0a\x06record\x18\x08 \x01\x28\x0b2\x15.warifu.v1.Completion\x120\x0a\x0eon_unavailable\x18\x09 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x12\x16\x0a\x0ehistory_worker\x18\x0a \x01\x28\x09\x12\x18\x0a\x10history_trace_id\x18\x0b \x01\x28\x09\x12\x19\x0a\x11history_operation\x18\x0c \x01\x28\x09\x12\x19\x0a\x11history_reference\x18\x0d \x01\x28\x09\x12\x15\x0a\x0drecover_fence\x18\x0e \x01\x28\x03\x12\x10\x0a\x08observed\x18\x0f \x01\x28\x08\x12\x17\x0a\x0fhas_alternative\x18\x10 \x01\x28\x08\x129\x0a\x11redelivery_window\x18\x11 \x01\x28\x0b2\x19.google.protobuf.DurationH\x03\x88\x01\x01\x12\x1d\x0a\x04gate\x18\x12 \x01\x28\x0b2\x0f.warifu.v1.GateB\x0d\x0a\x0b_event_timeB\x08\x0a\x06_leaseB\x07\x0a\x05_waitB\x14\x0a\x12_redelivery_window\x22\x2c\x0a\x04Gate\x12\x13\x0a\x0bcrashes_max\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07restart\x18\x02 \x01\x28\x08\x22\x9f\x01\x0a\x08Progress\x12\x0f\x0a\x07crashes\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x29\x0a\x06due_in\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08given_up\x18\x05 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x06 \x01\x28\x0c\x22\xd3\x01\x0a\x05Grant\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x25\x0a\x08takeover\x18\x03 \x01\x28\x0e2\x13.warifu.v1.Takeover\x122\x0a\x0flease_remaining\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08recorded\x18\x05 \x01\x28\x08\x12\x12\x0a\x0aattempt_id\x18\x06 \x01\x28\x09\x12\x29\x0a\x06waited\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x22O\x0a\x05Doubt\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x22\x9f\x03\x0a\x0dClaimResponse\x12\x25\x0a\x08decision\x18\x01 \x01\x28\x0e2\x13.warifu.v1.Decision\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05grant\x18\x06 \x01\x28\x0b2\x10.warifu.v1.Grant\x12\x27\x0a\x06result\x18\x07 \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x13\x0a\x0bown_attempt\x18\x08 \x01\x28\x08\x12.\x0a\x0bretry_after\x18\x09 \x01\x28\x0b2\x19.google.protobuf.Duration\x12.\x0a\x0aexpires_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x1f\x0a\x05doubt\x18\x0b \x01\x28\x0b2\x10.warifu.v1.Doubt\x12\x25\x0a\x08progress\x18\x0c \x01\x28\x0b2\x13.warifu.v1.ProgressB\x0b\x0a\x09_accepted\x22\x3b\x0a\x11BatchClaimRequest\x12\x26\x0a\x05items\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ClaimRequest\x22n\x0a\x10BatchClaimResult\x12\x29\x0a\x05claim\x18\x01 \x01\x28\x0b2\x18.warifu.v1.ClaimResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22B\x0a\x12BatchClaimResponse\x12\x2c\x0a\x07results\x18\x01 \x03\x28\x0b2\x1b.warifu.v1.BatchClaimResult\x22\x83\x01\x0a\x0fCompleteRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x29\x0a\x0acompletion\x18\x05 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\xe8\x01\x0a\x10CompleteResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x06 \x01\x28\x0e2\x10.warifu.v1.State\x12.\x0a\x0aexpires_at\x18\x07 \x01\x28\x0b2\x1a.google.protobuf.TimestampB\x0b\x0a\x09_accepted\x22A\x0a\x14BatchCompleteRequest\x12\x29\x0a\x05items\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.CompleteRequest\x22w\x0a\x13BatchCompleteResult\x12\x2f\x0a\x08complete\x18\x01 \x01\x28\x0b2\x1b.warifu.v1.CompleteResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22H\x0a\x15BatchCompleteResponse\x12\x2f\x0a\x07results\x18\x01 \x03\x28\x0b2\x1e.warifu.v1.BatchCompleteResult\x22\x8c\x01\x0a\x0aExtendItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x2d\x0a\x05lease\x18\x05 \x01\x28\x0b2\x19.google.protobuf.DurationH\x00\x88\x01\x01B\x08\x0a\x06_lease\x225\x0a\x0dExtendRequest\x12\x24\x0a\x05items\x18\x01 \x03\x28\x0b2\x15.warifu.v1.ExtendItem\x22\xaa\x01\x0a\x0cExtendAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x122\x0a\x0flease_remaining\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x22j\x0a\x0cExtendResult\x12\x29\x0a\x06extend\x18\x01 \x01\x28\x0b2\x17.warifu.v1.ExtendAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22T\x0a\x0eExtendResponse\x12\x28\x0a\x07results\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ExtendResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22W\x0a\x0eReleaseRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x22\x93\x01\x0a\x0fReleaseResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x18\x0a\x10protocol_version\x18\x04 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x07Failure\x12\x29\x0a\x06due_in\x18\x01 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0f\x0a\x07give_up\x18\x02 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x03 \x01\x28\x0c\x12\x0f\x0a\x07release\x18\x04 \x01\x28\x08\x22v\x0a\x08SaveItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x23\x0a\x07failure\x18\x05 \x01\x28\x0b2\x12.warifu.v1.Failure\x221\x0a\x0bSaveRequest\x12\x22\x0a\x05items\x18\x01 \x03\x28\x0b2\x13.warifu.v1.SaveItem\x22t\x0a\x0aSaveAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x0aSaveResult\x12\x25\x0a\x04save\x18\x01 \x01\x28\x0b2\x15.warifu.v1.SaveAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22P\x0a\x0cSaveResponse\x12\x26\x0a\x07results\x18\x01 \x03\x28\x0b2\x15.warifu.v1.SaveResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\xe9\x01\x0a\x0dReconcileItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x12\x25\x0a\x08evidence\x18\x05 \x01\x28\x0e2\x13.warifu.v1.Evidence\x12\x2a\x0a\x06ran_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x29\x0a\x0acompletion\x18\x07 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\x3b\x0a\x10ReconcileRequest\x12\x27\x0a\x05items\x18\x01 \x03\x28\x0b2\x18.warifu.v1.ReconcileItem\x22\xa9\x01\x0a\x0fReconcileAnswer\x12\x29\x0a\x0asettlement\x18\x01 \x01\x28\x0e2\x15.warifu.v1.Settlement\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0afinding_id\x18\x06 \x01\x28\x09\x22s\x0a\x0fReconcileResult\x12\x2f\x0a\x09reconcile\x18\x01 \x01\x28\x0b2\x1a.warifu.v1.ReconcileAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22Z\x0a\x11ReconcileResponse\x12\x2b\x0a\x07results\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.ReconcileResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x223\x0a\x0dLookupRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x22\xeb\x04\x0a\x0bClaimRecord\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x03 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x0f\x0a\x07attempt\x18\x05 \x01\x28\x0d\x12\x0d\x0a\x05fence\x18\x06 \x01\x28\x03\x12\x25\x0a\x08takeover\x18\x07 \x01\x28\x0e2\x13.warifu.v1.Takeover\x12\x16\x0a\x0edigest_schemes\x18\x08 \x03\x28\x09\x12.\x0a\x0aclaimed_at\x18\x09 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0agranted_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x2f\x0a\x0blease_until\x18\x0b \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aexpires_at\x18\x0c \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aevent_time\x18\x0d \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x27\x0a\x06result\x18\x0e \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x2d\x0a\x0don_lease_loss\x18\x0f \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x12\x11\x0a\x09operation\x18\x10 \x01\x28\x09\x12\x11\x0a\x09reference\x18\x11 \x01\x28\x09\x12\x25\x0a\x08progress\x18\x12 \x01\x28\x0b2\x13.warifu.v1.Progress\x12\x0e\x0a\x06failed\x18\x13 \x01\x28\x08\x22R\x0a\x0eLookupResponse\x12\x26\x0a\x06record\x18\x01 \x01\x28\x0b2\x16.warifu.v1.ClaimRecord\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\x24\x0a\x10GetPolicyRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x22\x9b\x04\x0a\x06Policy\x12\x2d\x0a\x0don_lease_loss\x18\x01 \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x120\x0a\x0eon_unavailable\x18\x02 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x124\x0a\x11redelivery_window\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09retention\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x120\x0a\x0dlease_default\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09lease_max\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2b\x0a\x08hold_max\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x14\x0a\x0cattempts_max\x18\x08 \x01\x28\x0d\x12\x18\x0a\x10result_bytes_max\x18\x09 \x01\x28\x0d\x12\x17\x0a\x0fdigest_required\x18\x0a \x01\x28\x08\x12\x1f\x0a\x17accept_no_common_scheme\x18\x0b \x01\x28\x08\x12\x0f\x0a\x07sliding\x18\x0c \x01\x28\x08\x12\x27\x0a\x0aon_too_old\x18\x0d \x01\x28\x0e2\x13.warifu.v1.OnTooOld\x12\x1b\x0a\x13event_time_required\x18\x0e \x01\x28\x08\x22\x81\x02\x0a\x11GetPolicyResponse\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x21\x0a\x06policy\x18\x02 \x01\x28\x0b2\x11.warifu.v1.Policy\x12\x0f\x0a\x07version\x18\x03 \x01\x28\x09\x12\x10\x0a\x08declared\x18\x04 \x01\x28\x08\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x120\x0a\x0drefresh_after\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0e\x0a\x06labels\x18\x07 \x03\x28\x09\x128\x0a\x15redelivery_window_max\x18\x08 \x01\x28\x0b2\x19.google.protobuf.Duration\x2a\x24\x0a\x08Decision\x12\x18\x0a\x14DECISION_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Takeover\x12\x18\x0a\x14TAKEOVER_UNSPECIFIED\x10\x00\x2a\x22\x0a\x07Outcome\x12\x17\x0a\x13OUTCOME_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dResultOmitted\x12\x1e\x0a\x1aRESULT_OMITTED_UNSPECIFIED\x10\x00\x2a\x1e\x0a\x05State\x12\x15\x0a\x11STATE_UNSPECIFIED\x10\x00\x2a \x0a\x06Status\x12\x16\x0a\x12STATUS_UNSPECIFIED\x10\x00\x2a\x2c\x0a\x0bOnLeaseLoss\x12\x1d\x0a\x19ON_LEASE_LOSS_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dOnUnavailable\x12\x1e\x0a\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x2a\x26\x0a\x08OnTooOld\x12\x1a\x0a\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Evidence\x12\x18\x0a\x14EVIDENCE_UNSPECIFIED\x10\x00\x2a\x28\x0a\x0aSettlement\x12\x1a\x0a\x16SETTLEMENT_UNSPECIFIED\x10\x002\xb7\x05\x0a\x0cClaimService\x12\x3a\x0a\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\x12I\x0a\x0aBatchClaim\x12\x1c.warifu.v1.BatchClaimRequest\x1a\x1d.warifu.v1.BatchClaimResponse\x12C\x0a\x08Complete\x12\x1a.warifu.v1.CompleteRequest\x1a\x1b.warifu.v1.CompleteResponse\x12R\x0a\x0dBatchComplete\x12\x1f.warifu.v1.BatchCompleteRequest\x1a .warifu.v1.BatchCompleteResponse\x12\x3d\x0a\x06Extend\x12\x18.warifu.v1.ExtendRequest\x1a\x19.warifu.v1.ExtendResponse\x12\x40\x0a\x07Release\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\x127\x0a\x04Save\x12\x16.warifu.v1.SaveRequest\x1a\x17.warifu.v1.SaveResponse\x12F\x0a\x09Reconcile\x12\x1b.warifu.v1.ReconcileRequest\x1a\x1c.warifu.v1.ReconcileResponse\x12\x3d\x0a\x06Lookup\x12\x18.warifu.v1.LookupRequest\x1a\x19.warifu.v1.LookupResponse\x12F\x0a\x09GetPolicy\x12\x1b.warifu.v1.GetPolicyRequest\x1a\x1c.warifu.v1.GetPolicyResponseb\x06proto3"), [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
 
 /**
  * Digest is a fingerprint of an event's content. The server compares digests of the
@@ -305,6 +305,15 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
    * @generated from field: optional google.protobuf.Duration redelivery_window = 17;
    */
   redeliveryWindow?: Duration | undefined;
+
+  /**
+   * If set, the claim is DEFERRED while the event's next run is not due, and if it has more
+   * crashes than the gate accepts. The holder of the grant must report a failure with Save.
+   * A claim with record ignores it.
+   *
+   * @generated from field: warifu.v1.Gate gate = 18;
+   */
+  gate?: Gate | undefined;
 };
 
 /**
@@ -313,6 +322,92 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
  */
 export const ClaimRequestSchema: GenMessage<ClaimRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 3);
+
+/**
+ * Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
+ *
+ * @generated from message warifu.v1.Gate
+ */
+export type Gate = Message<"warifu.v1.Gate"> & {
+  /**
+   * The most crashes that the claim accepts.
+   *
+   * @generated from field: uint32 crashes_max = 1;
+   */
+  crashesMax: number;
+
+  /**
+   * If true, the claim accepts any progress, and its grant starts with no crashes and no
+   * schedule. A replay of a dead letter sets this.
+   *
+   * @generated from field: bool restart = 2;
+   */
+  restart: boolean;
+};
+
+/**
+ * Describes the message warifu.v1.Gate.
+ * Use `create(GateSchema)` to create a new message.
+ */
+export const GateSchema: GenMessage<Gate> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 4);
+
+/**
+ * Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
+ *
+ * @generated from message warifu.v1.Progress
+ */
+export type Progress = Message<"warifu.v1.Progress"> & {
+  /**
+   * The consecutive grants whose lease expired without a report from their holder. A grant
+   * is added for good when a claim with a gate takes it over.
+   *
+   * @generated from field: uint32 crashes = 1;
+   */
+  crashes: number;
+
+  /**
+   * The number of the record's latest grant.
+   *
+   * @generated from field: uint32 attempt = 2;
+   */
+  attempt: number;
+
+  /**
+   * The time since the latest failure was reported, or since the latest crashed lease ended.
+   *
+   * @generated from field: google.protobuf.Duration age = 3;
+   */
+  age?: Duration | undefined;
+
+  /**
+   * The time until the next run is due. Absent if it is due, and with given_up.
+   *
+   * @generated from field: google.protobuf.Duration due_in = 4;
+   */
+  dueIn?: Duration | undefined;
+
+  /**
+   * True if the latest failure has left no further run.
+   *
+   * @generated from field: bool given_up = 5;
+   */
+  givenUp: boolean;
+
+  /**
+   * The note of the latest failure.
+   *
+   * @generated from field: bytes note = 6;
+   */
+  note: Uint8Array;
+};
+
+/**
+ * Describes the message warifu.v1.Progress.
+ * Use `create(ProgressSchema)` to create a new message.
+ */
+export const ProgressSchema: GenMessage<Progress> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 5);
 
 /**
  * Grant is an attempt's permission to process an event.
@@ -376,7 +471,7 @@ export type Grant = Message<"warifu.v1.Grant"> & {
  * Use `create(GrantSchema)` to create a new message.
  */
 export const GrantSchema: GenMessage<Grant> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 4);
+  messageDesc(file_warifu_v1_claim, 6);
 
 /**
  * Doubt describes the attempt whose outcome is unknown. To recover its event, wait until
@@ -412,7 +507,7 @@ export type Doubt = Message<"warifu.v1.Doubt"> & {
  * Use `create(DoubtSchema)` to create a new message.
  */
 export const DoubtSchema: GenMessage<Doubt> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 5);
+  messageDesc(file_warifu_v1_claim, 7);
 
 /**
  * @generated from message warifu.v1.ClaimResponse
@@ -492,6 +587,13 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
    * @generated from field: warifu.v1.Doubt doubt = 11;
    */
   doubt?: Doubt | undefined;
+
+  /**
+   * Set with DEFERRED, and with GRANTED if the record has progress.
+   *
+   * @generated from field: warifu.v1.Progress progress = 12;
+   */
+  progress?: Progress | undefined;
 };
 
 /**
@@ -499,7 +601,7 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
  * Use `create(ClaimResponseSchema)` to create a new message.
  */
 export const ClaimResponseSchema: GenMessage<ClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 6);
+  messageDesc(file_warifu_v1_claim, 8);
 
 /**
  * @generated from message warifu.v1.BatchClaimRequest
@@ -516,7 +618,7 @@ export type BatchClaimRequest = Message<"warifu.v1.BatchClaimRequest"> & {
  * Use `create(BatchClaimRequestSchema)` to create a new message.
  */
 export const BatchClaimRequestSchema: GenMessage<BatchClaimRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 7);
+  messageDesc(file_warifu_v1_claim, 9);
 
 /**
  * BatchClaimResult is the decision or error for one item.
@@ -547,7 +649,7 @@ export type BatchClaimResult = Message<"warifu.v1.BatchClaimResult"> & {
  * Use `create(BatchClaimResultSchema)` to create a new message.
  */
 export const BatchClaimResultSchema: GenMessage<BatchClaimResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 8);
+  messageDesc(file_warifu_v1_claim, 10);
 
 /**
  * @generated from message warifu.v1.BatchClaimResponse
@@ -566,7 +668,7 @@ export type BatchClaimResponse = Message<"warifu.v1.BatchClaimResponse"> & {
  * Use `create(BatchClaimResponseSchema)` to create a new message.
  */
 export const BatchClaimResponseSchema: GenMessage<BatchClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 9);
+  messageDesc(file_warifu_v1_claim, 11);
 
 /**
  * @generated from message warifu.v1.CompleteRequest
@@ -603,7 +705,7 @@ export type CompleteRequest = Message<"warifu.v1.CompleteRequest"> & {
  * Use `create(CompleteRequestSchema)` to create a new message.
  */
 export const CompleteRequestSchema: GenMessage<CompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 10);
+  messageDesc(file_warifu_v1_claim, 12);
 
 /**
  * @generated from message warifu.v1.CompleteResponse
@@ -652,7 +754,7 @@ export type CompleteResponse = Message<"warifu.v1.CompleteResponse"> & {
  * Use `create(CompleteResponseSchema)` to create a new message.
  */
 export const CompleteResponseSchema: GenMessage<CompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 11);
+  messageDesc(file_warifu_v1_claim, 13);
 
 /**
  * @generated from message warifu.v1.BatchCompleteRequest
@@ -669,7 +771,7 @@ export type BatchCompleteRequest = Message<"warifu.v1.BatchCompleteRequest"> & {
  * Use `create(BatchCompleteRequestSchema)` to create a new message.
  */
 export const BatchCompleteRequestSchema: GenMessage<BatchCompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 12);
+  messageDesc(file_warifu_v1_claim, 14);
 
 /**
  * BatchCompleteResult is the response or error for one item.
@@ -700,7 +802,7 @@ export type BatchCompleteResult = Message<"warifu.v1.BatchCompleteResult"> & {
  * Use `create(BatchCompleteResultSchema)` to create a new message.
  */
 export const BatchCompleteResultSchema: GenMessage<BatchCompleteResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 13);
+  messageDesc(file_warifu_v1_claim, 15);
 
 /**
  * @generated from message warifu.v1.BatchCompleteResponse
@@ -717,7 +819,7 @@ export type BatchCompleteResponse = Message<"warifu.v1.BatchCompleteResponse"> &
  * Use `create(BatchCompleteResponseSchema)` to create a new message.
  */
 export const BatchCompleteResponseSchema: GenMessage<BatchCompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 14);
+  messageDesc(file_warifu_v1_claim, 16);
 
 /**
  * ExtendItem identifies an attempt whose lease to renew.
@@ -760,7 +862,7 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
  * Use `create(ExtendItemSchema)` to create a new message.
  */
 export const ExtendItemSchema: GenMessage<ExtendItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 15);
+  messageDesc(file_warifu_v1_claim, 17);
 
 /**
  * @generated from message warifu.v1.ExtendRequest
@@ -777,7 +879,7 @@ export type ExtendRequest = Message<"warifu.v1.ExtendRequest"> & {
  * Use `create(ExtendRequestSchema)` to create a new message.
  */
 export const ExtendRequestSchema: GenMessage<ExtendRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 16);
+  messageDesc(file_warifu_v1_claim, 18);
 
 /**
  * ExtendAnswer is the result of renewing one lease.
@@ -818,7 +920,7 @@ export type ExtendAnswer = Message<"warifu.v1.ExtendAnswer"> & {
  * Use `create(ExtendAnswerSchema)` to create a new message.
  */
 export const ExtendAnswerSchema: GenMessage<ExtendAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 17);
+  messageDesc(file_warifu_v1_claim, 19);
 
 /**
  * ExtendResult is the response or error for one item.
@@ -849,7 +951,7 @@ export type ExtendResult = Message<"warifu.v1.ExtendResult"> & {
  * Use `create(ExtendResultSchema)` to create a new message.
  */
 export const ExtendResultSchema: GenMessage<ExtendResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 18);
+  messageDesc(file_warifu_v1_claim, 20);
 
 /**
  * @generated from message warifu.v1.ExtendResponse
@@ -873,7 +975,7 @@ export type ExtendResponse = Message<"warifu.v1.ExtendResponse"> & {
  * Use `create(ExtendResponseSchema)` to create a new message.
  */
 export const ExtendResponseSchema: GenMessage<ExtendResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 19);
+  messageDesc(file_warifu_v1_claim, 21);
 
 /**
  * @generated from message warifu.v1.ReleaseRequest
@@ -905,7 +1007,7 @@ export type ReleaseRequest = Message<"warifu.v1.ReleaseRequest"> & {
  * Use `create(ReleaseRequestSchema)` to create a new message.
  */
 export const ReleaseRequestSchema: GenMessage<ReleaseRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 20);
+  messageDesc(file_warifu_v1_claim, 22);
 
 /**
  * @generated from message warifu.v1.ReleaseResponse
@@ -942,7 +1044,203 @@ export type ReleaseResponse = Message<"warifu.v1.ReleaseResponse"> & {
  * Use `create(ReleaseResponseSchema)` to create a new message.
  */
 export const ReleaseResponseSchema: GenMessage<ReleaseResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 21);
+  messageDesc(file_warifu_v1_claim, 23);
+
+/**
+ * Failure reports that an attempt has ended without an outcome. It resets the event's crashes.
+ * An attempt fails only once, so a resent or delayed report changes nothing.
+ *
+ * @generated from message warifu.v1.Failure
+ */
+export type Failure = Message<"warifu.v1.Failure"> & {
+  /**
+   * The time until the next run is due, from 0 to 400 days. It holds back only claims with a gate.
+   *
+   * @generated from field: google.protobuf.Duration due_in = 1;
+   */
+  dueIn?: Duration | undefined;
+
+  /**
+   * If true, there is to be no further run. Claims with a gate are DEFERRED until one restarts
+   * the event, or an operator retries it.
+   *
+   * @generated from field: bool give_up = 2;
+   */
+  giveUp: boolean;
+
+  /**
+   * The caller's retry schedule: at most 128 opaque bytes, which are stored unencrypted.
+   *
+   * @generated from field: bytes note = 3;
+   */
+  note: Uint8Array;
+
+  /**
+   * If true, the attempt had no side effect, and its grant is released. Otherwise its lease
+   * is left to expire.
+   *
+   * @generated from field: bool release = 4;
+   */
+  release: boolean;
+};
+
+/**
+ * Describes the message warifu.v1.Failure.
+ * Use `create(FailureSchema)` to create a new message.
+ */
+export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 24);
+
+/**
+ * SaveItem is a change of progress by the attempt that holds the event.
+ *
+ * @generated from message warifu.v1.SaveItem
+ */
+export type SaveItem = Message<"warifu.v1.SaveItem"> & {
+  /**
+   * @generated from field: string consumer = 1;
+   */
+  consumer: string;
+
+  /**
+   * @generated from field: string event_id = 2;
+   */
+  eventId: string;
+
+  /**
+   * @generated from field: string attempt_id = 3;
+   */
+  attemptId: string;
+
+  /**
+   * @generated from field: int64 fence = 4;
+   */
+  fence: bigint;
+
+  /**
+   * Required.
+   *
+   * @generated from field: warifu.v1.Failure failure = 5;
+   */
+  failure?: Failure | undefined;
+};
+
+/**
+ * Describes the message warifu.v1.SaveItem.
+ * Use `create(SaveItemSchema)` to create a new message.
+ */
+export const SaveItemSchema: GenMessage<SaveItem> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 25);
+
+/**
+ * @generated from message warifu.v1.SaveRequest
+ */
+export type SaveRequest = Message<"warifu.v1.SaveRequest"> & {
+  /**
+   * @generated from field: repeated warifu.v1.SaveItem items = 1;
+   */
+  items: SaveItem[];
+};
+
+/**
+ * Describes the message warifu.v1.SaveRequest.
+ * Use `create(SaveRequestSchema)` to create a new message.
+ */
+export const SaveRequestSchema: GenMessage<SaveRequest> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 26);
+
+/**
+ * SaveAnswer is the result of one save.
+ *
+ * @generated from message warifu.v1.SaveAnswer
+ */
+export type SaveAnswer = Message<"warifu.v1.SaveAnswer"> & {
+  /**
+   * @generated from field: warifu.v1.Status status = 1;
+   */
+  status: Status;
+
+  /**
+   * @generated from field: string consumer = 2;
+   */
+  consumer: string;
+
+  /**
+   * @generated from field: string event_id = 3;
+   */
+  eventId: string;
+
+  /**
+   * The state after this call.
+   *
+   * @generated from field: warifu.v1.State state = 4;
+   */
+  state: State;
+};
+
+/**
+ * Describes the message warifu.v1.SaveAnswer.
+ * Use `create(SaveAnswerSchema)` to create a new message.
+ */
+export const SaveAnswerSchema: GenMessage<SaveAnswer> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 27);
+
+/**
+ * SaveResult is the response or error for one item.
+ *
+ * @generated from message warifu.v1.SaveResult
+ */
+export type SaveResult = Message<"warifu.v1.SaveResult"> & {
+  /**
+   * @generated from oneof warifu.v1.SaveResult.result
+   */
+  result: {
+    /**
+     * @generated from field: warifu.v1.SaveAnswer save = 1;
+     */
+    value: SaveAnswer;
+    case: "save";
+  } | {
+    /**
+     * @generated from field: warifu.v1.ItemError error = 2;
+     */
+    value: ItemError;
+    case: "error";
+  } | { case: undefined; value?: undefined };
+};
+
+/**
+ * Describes the message warifu.v1.SaveResult.
+ * Use `create(SaveResultSchema)` to create a new message.
+ */
+export const SaveResultSchema: GenMessage<SaveResult> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 28);
+
+/**
+ * @generated from message warifu.v1.SaveResponse
+ */
+export type SaveResponse = Message<"warifu.v1.SaveResponse"> & {
+  /**
+   * One result per item, in request order.
+   *
+   * @generated from field: repeated warifu.v1.SaveResult results = 1;
+   */
+  results: SaveResult[];
+
+  /**
+   * Always 1.
+   *
+   * @generated from field: uint32 protocol_version = 2;
+   */
+  protocolVersion: number;
+};
+
+/**
+ * Describes the message warifu.v1.SaveResponse.
+ * Use `create(SaveResponseSchema)` to create a new message.
+ */
+export const SaveResponseSchema: GenMessage<SaveResponse> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 29);
 
 /**
  * ReconcileItem describes one run that had no grant.
@@ -1003,7 +1301,7 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
  * Use `create(ReconcileItemSchema)` to create a new message.
  */
 export const ReconcileItemSchema: GenMessage<ReconcileItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 22);
+  messageDesc(file_warifu_v1_claim, 30);
 
 /**
  * @generated from message warifu.v1.ReconcileRequest
@@ -1020,7 +1318,7 @@ export type ReconcileRequest = Message<"warifu.v1.ReconcileRequest"> & {
  * Use `create(ReconcileRequestSchema)` to create a new message.
  */
 export const ReconcileRequestSchema: GenMessage<ReconcileRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 23);
+  messageDesc(file_warifu_v1_claim, 31);
 
 /**
  * ReconcileAnswer is the result of reconciling one run.
@@ -1069,7 +1367,7 @@ export type ReconcileAnswer = Message<"warifu.v1.ReconcileAnswer"> & {
  * Use `create(ReconcileAnswerSchema)` to create a new message.
  */
 export const ReconcileAnswerSchema: GenMessage<ReconcileAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 24);
+  messageDesc(file_warifu_v1_claim, 32);
 
 /**
  * ReconcileResult is the response or error for one item.
@@ -1100,7 +1398,7 @@ export type ReconcileResult = Message<"warifu.v1.ReconcileResult"> & {
  * Use `create(ReconcileResultSchema)` to create a new message.
  */
 export const ReconcileResultSchema: GenMessage<ReconcileResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 25);
+  messageDesc(file_warifu_v1_claim, 33);
 
 /**
  * @generated from message warifu.v1.ReconcileResponse
@@ -1126,7 +1424,7 @@ export type ReconcileResponse = Message<"warifu.v1.ReconcileResponse"> & {
  * Use `create(ReconcileResponseSchema)` to create a new message.
  */
 export const ReconcileResponseSchema: GenMessage<ReconcileResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 26);
+  messageDesc(file_warifu_v1_claim, 34);
 
 /**
  * @generated from message warifu.v1.LookupRequest
@@ -1148,7 +1446,7 @@ export type LookupRequest = Message<"warifu.v1.LookupRequest"> & {
  * Use `create(LookupRequestSchema)` to create a new message.
  */
 export const LookupRequestSchema: GenMessage<LookupRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 27);
+  messageDesc(file_warifu_v1_claim, 35);
 
 /**
  * ClaimRecord is the stored record of one event for one consumer.
@@ -1248,6 +1546,21 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
    * @generated from field: string reference = 17;
    */
   reference: string;
+
+  /**
+   * The event's crashes and its next run, without the note. Absent unless the record has progress.
+   *
+   * @generated from field: warifu.v1.Progress progress = 18;
+   */
+  progress?: Progress | undefined;
+
+  /**
+   * With IN_PROGRESS, true if the attempt has reported a failure. It is no longer running,
+   * and its lease is left to expire.
+   *
+   * @generated from field: bool failed = 19;
+   */
+  failed: boolean;
 };
 
 /**
@@ -1255,7 +1568,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
  * Use `create(ClaimRecordSchema)` to create a new message.
  */
 export const ClaimRecordSchema: GenMessage<ClaimRecord> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 28);
+  messageDesc(file_warifu_v1_claim, 36);
 
 /**
  * @generated from message warifu.v1.LookupResponse
@@ -1279,7 +1592,7 @@ export type LookupResponse = Message<"warifu.v1.LookupResponse"> & {
  * Use `create(LookupResponseSchema)` to create a new message.
  */
 export const LookupResponseSchema: GenMessage<LookupResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 29);
+  messageDesc(file_warifu_v1_claim, 37);
 
 /**
  * @generated from message warifu.v1.GetPolicyRequest
@@ -1296,7 +1609,7 @@ export type GetPolicyRequest = Message<"warifu.v1.GetPolicyRequest"> & {
  * Use `create(GetPolicyRequestSchema)` to create a new message.
  */
 export const GetPolicyRequestSchema: GenMessage<GetPolicyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 30);
+  messageDesc(file_warifu_v1_claim, 38);
 
 /**
  * Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
@@ -1392,7 +1705,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
  * Use `create(PolicySchema)` to create a new message.
  */
 export const PolicySchema: GenMessage<Policy> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 31);
+  messageDesc(file_warifu_v1_claim, 39);
 
 /**
  * @generated from message warifu.v1.GetPolicyResponse
@@ -1456,7 +1769,7 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
  * Use `create(GetPolicyResponseSchema)` to create a new message.
  */
 export const GetPolicyResponseSchema: GenMessage<GetPolicyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 32);
+  messageDesc(file_warifu_v1_claim, 40);
 
 /**
  * Decision is the result of a claim.
@@ -1522,6 +1835,14 @@ export enum Decision {
    * @generated from enum value: DECISION_UNPROTECTED = 7;
    */
   UNPROTECTED = 7,
+
+  /**
+   * The claim would be granted, but its gate does not accept the event's progress.
+   * Nothing was written. A claim without a gate never receives this decision.
+   *
+   * @generated from enum value: DECISION_DEFERRED = 8;
+   */
+  DEFERRED = 8,
 }
 
 /**
@@ -1723,7 +2044,7 @@ export const StateSchema: GenEnum<State> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 4);
 
 /**
- * Status is the result of Complete, Extend or Release.
+ * Status is the result of Complete, Extend, Release or Save.
  *
  * @generated from enum warifu.v1.Status
  */
@@ -2064,6 +2385,17 @@ export const ClaimService: GenService<{
     methodKind: "unary";
     input: typeof ReleaseRequestSchema;
     output: typeof ReleaseResponseSchema;
+  },
+  /**
+   * Save stores the progress of up to 500 attempts. It is accepted after the lease has
+   * expired too, until the event is granted again, completed or forgotten.
+   *
+   * @generated from rpc warifu.v1.ClaimService.Save
+   */
+  save: {
+    methodKind: "unary";
+    input: typeof SaveRequestSchema;
+    output: typeof SaveResponseSchema;
   },
   /**
    * Reconcile reports runs that happened, or may have happened, without a grant.

@@ -107,6 +107,7 @@ export interface ClaimRequest {
   observed: boolean;
   hasAlternative: boolean;
   redeliveryWindow?: Span | undefined;
+  gate?: Gate | undefined;
 }
 
 export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
@@ -127,6 +128,7 @@ export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
   w.flag(120, m.observed);
   w.flag(128, m.hasAlternative);
   w.span(138, m.redeliveryWindow);
+  if (m.gate !== undefined) { const at = w.begin(146); writeGate(w, m.gate); w.end(at); }
 }
 
 export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): ClaimRequest {
@@ -151,6 +153,56 @@ export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): C
       case 120: m.observed = r.flag(); break;
       case 128: m.hasAlternative = r.flag(); break;
       case 138: m.redeliveryWindow = r.span(r.until(end), m.redeliveryWindow); break;
+      case 146: m.gate = readGate(r, r.until(end), m.gate); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface Gate {
+  crashesMax: number;
+  restart: boolean;
+}
+
+export function writeGate(w: Writer, m: Partial<Gate>): void {
+  w.int(8, m.crashesMax);
+  w.flag(16, m.restart);
+}
+
+export function readGate(r: Reader, end: number, from?: Gate): Gate {
+  const m: Gate = from ?? { crashesMax: 0, restart: false };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 8: m.crashesMax = r.uint(); break;
+      case 16: m.restart = r.flag(); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface Progress {
+  crashes: number;
+  attempt: number;
+  age?: Span | undefined;
+  dueIn?: Span | undefined;
+  givenUp: boolean;
+  note: Uint8Array;
+}
+
+export function readProgress(r: Reader, end: number, from?: Progress): Progress {
+  const m: Progress = from ?? { crashes: 0, attempt: 0, givenUp: false, note: new Uint8Array() };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 8: m.crashes = r.uint(); break;
+      case 16: m.attempt = r.uint(); break;
+      case 26: m.age = r.span(r.until(end), m.age); break;
+      case 34: m.dueIn = r.span(r.until(end), m.dueIn); break;
+      case 40: m.givenUp = r.flag(); break;
+      case 50: m.note = r.bytes(r.until(end)); break;
       default: r.skip(tag, end);
     }
   }
@@ -217,6 +269,7 @@ export interface ClaimResponse {
   retryAfter?: Span | undefined;
   expiresAt?: Span | undefined;
   doubt?: Doubt | undefined;
+  progress?: Progress | undefined;
 }
 
 export function readClaimResponse(r: Reader, end: number, from?: ClaimResponse): ClaimResponse {
@@ -235,6 +288,7 @@ export function readClaimResponse(r: Reader, end: number, from?: ClaimResponse):
       case 74: m.retryAfter = r.span(r.until(end), m.retryAfter); break;
       case 82: m.expiresAt = r.span(r.until(end), m.expiresAt); break;
       case 90: m.doubt = readDoubt(r, r.until(end), m.doubt); break;
+      case 98: m.progress = readProgress(r, r.until(end), m.progress); break;
       default: r.skip(tag, end);
     }
   }
@@ -571,6 +625,144 @@ export function readReleaseResponse(r: Reader, end: number, from?: ReleaseRespon
   return m;
 }
 
+export interface Failure {
+  dueIn?: Span | undefined;
+  giveUp: boolean;
+  note: Uint8Array;
+  release: boolean;
+}
+
+export function writeFailure(w: Writer, m: Partial<Failure>): void {
+  w.span(10, m.dueIn);
+  w.flag(16, m.giveUp);
+  w.bytes(26, m.note);
+  w.flag(32, m.release);
+}
+
+export function readFailure(r: Reader, end: number, from?: Failure): Failure {
+  const m: Failure = from ?? { giveUp: false, note: new Uint8Array(), release: false };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: m.dueIn = r.span(r.until(end), m.dueIn); break;
+      case 16: m.giveUp = r.flag(); break;
+      case 26: m.note = r.bytes(r.until(end)); break;
+      case 32: m.release = r.flag(); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface SaveItem {
+  consumer: string;
+  eventId: string;
+  attemptId: string;
+  fence: bigint;
+  failure?: Failure | undefined;
+}
+
+export function writeSaveItem(w: Writer, m: Partial<SaveItem>): void {
+  w.text(10, m.consumer);
+  w.text(18, m.eventId);
+  w.text(26, m.attemptId);
+  w.big(32, m.fence);
+  if (m.failure !== undefined) { const at = w.begin(42); writeFailure(w, m.failure); w.end(at); }
+}
+
+export function readSaveItem(r: Reader, end: number, from?: SaveItem): SaveItem {
+  const m: SaveItem = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: m.consumer = r.text(end); break;
+      case 18: m.eventId = r.text(end); break;
+      case 26: m.attemptId = r.text(end); break;
+      case 32: m.fence = r.big(); break;
+      case 42: m.failure = readFailure(r, r.until(end), m.failure); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface SaveRequest {
+  items: readonly SaveItem[];
+}
+
+export function writeSaveRequest(w: Writer, m: Partial<SaveRequest>): void {
+  for (const one of m.items ?? []) { const at = w.begin(10); writeSaveItem(w, one); w.end(at); }
+}
+
+export function readSaveRequest(r: Reader, end: number, from?: SaveRequest): SaveRequest {
+  const m: SaveRequest = from ?? { items: [] };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: (m.items as SaveItem[]).push(readSaveItem(r, r.until(end))); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface SaveAnswer {
+  status: Status;
+  consumer: string;
+  eventId: string;
+  state: State;
+}
+
+export function readSaveAnswer(r: Reader, end: number, from?: SaveAnswer): SaveAnswer {
+  const m: SaveAnswer = from ?? { status: 0, consumer: "", eventId: "", state: 0 };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 8: m.status = r.int(); break;
+      case 18: m.consumer = r.text(end); break;
+      case 26: m.eventId = r.text(end); break;
+      case 32: m.state = r.int(); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface SaveResult {
+  result: { readonly case: "save"; readonly value: SaveAnswer } | { readonly case: "error"; readonly value: ItemError } | { readonly case?: undefined; readonly value?: undefined };
+}
+
+export function readSaveResult(r: Reader, end: number, from?: SaveResult): SaveResult {
+  const m: SaveResult = from ?? { result: {} };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: m.result = { case: "save", value: readSaveAnswer(r, r.until(end), m.result.case === "save" ? m.result.value : undefined) }; break;
+      case 18: m.result = { case: "error", value: readItemError(r, r.until(end), m.result.case === "error" ? m.result.value : undefined) }; break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface SaveResponse {
+  results: readonly SaveResult[];
+  protocolVersion: number;
+}
+
+export function readSaveResponse(r: Reader, end: number, from?: SaveResponse): SaveResponse {
+  const m: SaveResponse = from ?? { results: [], protocolVersion: 0 };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: (m.results as SaveResult[]).push(readSaveResult(r, r.until(end))); break;
+      case 16: m.protocolVersion = r.uint(); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
 export interface ReconcileItem {
   consumer: string;
   eventId: string;
@@ -731,10 +923,12 @@ export interface ClaimRecord {
   onLeaseLoss: OnLeaseLoss;
   operation: string;
   reference: string;
+  progress?: Progress | undefined;
+  failed: boolean;
 }
 
 export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): ClaimRecord {
-  const m: ClaimRecord = from ?? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes: [], onLeaseLoss: 0, operation: "", reference: "" };
+  const m: ClaimRecord = from ?? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes: [], onLeaseLoss: 0, operation: "", reference: "", failed: false };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -755,6 +949,8 @@ export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): Cla
       case 120: m.onLeaseLoss = r.int(); break;
       case 130: m.operation = r.text(end); break;
       case 138: m.reference = r.text(end); break;
+      case 146: m.progress = readProgress(r, r.until(end), m.progress); break;
+      case 152: m.failed = r.flag(); break;
       default: r.skip(tag, end);
     }
   }
@@ -879,12 +1075,13 @@ export const methods = {
   batchComplete: { name: "BatchComplete", write: writeBatchCompleteRequest, read: readBatchCompleteResponse },
   extend: { name: "Extend", write: writeExtendRequest, read: readExtendResponse },
   release: { name: "Release", write: writeReleaseRequest, read: readReleaseResponse },
+  save: { name: "Save", write: writeSaveRequest, read: readSaveResponse },
   reconcile: { name: "Reconcile", write: writeReconcileRequest, read: readReconcileResponse },
   lookup: { name: "Lookup", write: writeLookupRequest, read: readLookupResponse },
   getPolicy: { name: "GetPolicy", write: writeGetPolicyRequest, read: readGetPolicyResponse },
 } as const;
 
-export const decisionNames: readonly ("GRANTED" | "DUPLICATE" | "IN_PROGRESS" | "MISMATCH" | "IN_DOUBT" | "TOO_OLD" | "UNPROTECTED" | undefined)[] = [undefined, "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED"];
+export const decisionNames: readonly ("GRANTED" | "DUPLICATE" | "IN_PROGRESS" | "MISMATCH" | "IN_DOUBT" | "TOO_OLD" | "UNPROTECTED" | "DEFERRED" | undefined)[] = [undefined, "GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "UNPROTECTED", "DEFERRED"];
 
 export const takeoverNames: readonly ("LEASE_LAPSED" | "RELEASED" | undefined)[] = [undefined, "LEASE_LAPSED", "RELEASED"];
 

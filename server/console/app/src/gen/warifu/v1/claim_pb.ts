@@ -24,7 +24,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim.proto.
  */
 export const file_warifu_v1_claim: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJpZnUvdjEvY2xhaW0ucHJvdG8SCXdhcmlmdS52MSInCgZEaWdlc3QSDgoGc2NoZW1lGAEgASgJEg0KBXZhbHVlGAIgASgMIogCCgpDb21wbGV0aW9uEiMKB291dGNvbWUYASABKA4yEi53YXJpZnUudjEuT3V0Y29tZRIOCgZyZXN1bHQYAiABKAwSFAoMY29udGVudF90eXBlGAMgASgJEjUKCG1ldGFkYXRhGAQgAygLMiMud2FyaWZ1LnYxLkNvbXBsZXRpb24uTWV0YWRhdGFFbnRyeRIwCg5yZXN1bHRfb21pdHRlZBgFIAEoDjIYLndhcmlmdS52MS5SZXN1bHRPbWl0dGVkEhUKDXJlc3VsdF9zaGEyNTYYBiABKAwaLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIqcCCgxTdG9yZWRSZXN1bHQSIwoHb3V0Y29tZRgBIAEoDjISLndhcmlmdS52MS5PdXRjb21lEg4KBnJlc3VsdBgCIAEoDBIUCgxjb250ZW50X3R5cGUYAyABKAkSNwoIbWV0YWRhdGEYBCADKAsyJS53YXJpZnUudjEuU3RvcmVkUmVzdWx0Lk1ldGFkYXRhRW50cnkSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIwCgxjb21wbGV0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGi8KDU1ldGFkYXRhRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLyBAoMQ2xhaW1SZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSIgoHZGlnZXN0cxgEIAMoCzIRLndhcmlmdS52MS5EaWdlc3QSMwoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBIAIgBARItCgVsZWFzZRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgBiAEBEiwKBHdhaXQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAogBARIlCgZyZWNvcmQYCCABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIwCg5vbl91bmF2YWlsYWJsZRgJIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEhYKDmhpc3Rvcnlfd29ya2VyGAogASgJEhgKEGhpc3RvcnlfdHJhY2VfaWQYCyABKAkSGQoRaGlzdG9yeV9vcGVyYXRpb24YDCABKAkSGQoRaGlzdG9yeV9yZWZlcmVuY2UYDSABKAkSFQoNcmVjb3Zlcl9mZW5jZRgOIAEoAxIQCghvYnNlcnZlZBgPIAEoCBIXCg9oYXNfYWx0ZXJuYXRpdmUYECABKAgSOQoRcmVkZWxpdmVyeV93aW5kb3cYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IA4gBAUINCgtfZXZlbnRfdGltZUIICgZfbGVhc2VCBwoFX3dhaXRCFAoSX3JlZGVsaXZlcnlfd2luZG93ItMBCgVHcmFudBINCgVmZW5jZRgBIAEoAxIPCgdhdHRlbXB0GAIgASgNEiUKCHRha2VvdmVyGAMgASgOMhMud2FyaWZ1LnYxLlRha2VvdmVyEjIKD2xlYXNlX3JlbWFpbmluZxgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIQCghyZWNvcmRlZBgFIAEoCBISCgphdHRlbXB0X2lkGAYgASgJEikKBndhaXRlZBgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJPCgVEb3VidBINCgVmZW5jZRgBIAEoAxIPCgdhdHRlbXB0GAIgASgNEiYKA2FnZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiL4AgoNQ2xhaW1SZXNwb25zZRIlCghkZWNpc2lvbhgBIAEoDjITLndhcmlmdS52MS5EZWNpc2lvbhIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIVCghhY2NlcHRlZBgEIAEoCEgAiAEBEhgKEHByb3RvY29sX3ZlcnNpb24YBSABKA0SHwoFZ3JhbnQYBiABKAsyEC53YXJpZnUudjEuR3JhbnQSJwoGcmVzdWx0GAcgASgLMhcud2FyaWZ1LnYxLlN0b3JlZFJlc3VsdBITCgtvd25fYXR0ZW1wdBgIIAEoCBIuCgtyZXRyeV9hZnRlchgJIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIuCgpleHBpcmVzX2F0GAogASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIfCgVkb3VidBgLIAEoCzIQLndhcmlmdS52MS5Eb3VidEILCglfYWNjZXB0ZWQiOwoRQmF0Y2hDbGFpbVJlcXVlc3QSJgoFaXRlbXMYASADKAsyFy53YXJpZnUudjEuQ2xhaW1SZXF1ZXN0Im4KEEJhdGNoQ2xhaW1SZXN1bHQSKQoFY2xhaW0YASABKAsyGC53YXJpZnUudjEuQ2xhaW1SZXNwb25zZUgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJCChJCYXRjaENsYWltUmVzcG9uc2USLAoHcmVzdWx0cxgBIAMoCzIbLndhcmlmdS52MS5CYXRjaENsYWltUmVzdWx0IoMBCg9Db21wbGV0ZVJlcXVlc3QSEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRINCgVmZW5jZRgEIAEoAxIpCgpjb21wbGV0aW9uGAUgASgLMhUud2FyaWZ1LnYxLkNvbXBsZXRpb24i6AEKEENvbXBsZXRlUmVzcG9uc2USIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIVCghhY2NlcHRlZBgEIAEoCEgAiAEBEhgKEHByb3RvY29sX3ZlcnNpb24YBSABKA0SHwoFc3RhdGUYBiABKA4yEC53YXJpZnUudjEuU3RhdGUSLgoKZXhwaXJlc19hdBgHIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBCCwoJX2FjY2VwdGVkIkEKFEJhdGNoQ29tcGxldGVSZXF1ZXN0EikKBWl0ZW1zGAEgAygLMhoud2FyaWZ1LnYxLkNvbXBsZXRlUmVxdWVzdCJ3ChNCYXRjaENvbXBsZXRlUmVzdWx0Ei8KCGNvbXBsZXRlGAEgASgLMhsud2FyaWZ1LnYxLkNvbXBsZXRlUmVzcG9uc2VIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiSAoVQmF0Y2hDb21wbGV0ZVJlc3BvbnNlEi8KB3Jlc3VsdHMYASADKAsyHi53YXJpZnUudjEuQmF0Y2hDb21wbGV0ZVJlc3VsdCKMAQoKRXh0ZW5kSXRlbRIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDEi0KBWxlYXNlGAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uSACIAQFCCAoGX2xlYXNlIjUKDUV4dGVuZFJlcXVlc3QSJAoFaXRlbXMYASADKAsyFS53YXJpZnUudjEuRXh0ZW5kSXRlbSKqAQoMRXh0ZW5kQW5zd2VyEiEKBnN0YXR1cxgBIAEoDjIRLndhcmlmdS52MS5TdGF0dXMSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSHwoFc3RhdGUYBCABKA4yEC53YXJpZnUudjEuU3RhdGUSMgoPbGVhc2VfcmVtYWluaW5nGAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uImoKDEV4dGVuZFJlc3VsdBIpCgZleHRlbmQYASABKAsyFy53YXJpZnUudjEuRXh0ZW5kQW5zd2VySAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IlQKDkV4dGVuZFJlc3BvbnNlEigKB3Jlc3VsdHMYASADKAsyFy53YXJpZnUudjEuRXh0ZW5kUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iVwoOUmVsZWFzZVJlcXVlc3QSEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRINCgVmZW5jZRgEIAEoAyKTAQoPUmVsZWFzZVJlc3BvbnNlEiEKBnN0YXR1cxgBIAEoDjIRLndhcmlmdS52MS5TdGF0dXMSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSGAoQcHJvdG9jb2xfdmVyc2lvbhgEIAEoDRIfCgVzdGF0ZRgFIAEoDjIQLndhcmlmdS52MS5TdGF0ZSLpAQoNUmVjb25jaWxlSXRlbRIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEiIKB2RpZ2VzdHMYBCADKAsyES53YXJpZnUudjEuRGlnZXN0EiUKCGV2aWRlbmNlGAUgASgOMhMud2FyaWZ1LnYxLkV2aWRlbmNlEioKBnJhbl9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoKY29tcGxldGlvbhgHIAEoCzIVLndhcmlmdS52MS5Db21wbGV0aW9uIjsKEFJlY29uY2lsZVJlcXVlc3QSJwoFaXRlbXMYASADKAsyGC53YXJpZnUudjEuUmVjb25jaWxlSXRlbSKpAQoPUmVjb25jaWxlQW5zd2VyEikKCnNldHRsZW1lbnQYASABKA4yFS53YXJpZnUudjEuU2V0dGxlbWVudBIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRISCgphdHRlbXB0X2lkGAQgASgJEh8KBXN0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlEhIKCmZpbmRpbmdfaWQYBiABKAkicwoPUmVjb25jaWxlUmVzdWx0Ei8KCXJlY29uY2lsZRgBIAEoCzIaLndhcmlmdS52MS5SZWNvbmNpbGVBbnN3ZXJIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiWgoRUmVjb25jaWxlUmVzcG9uc2USKwoHcmVzdWx0cxgBIAMoCzIaLndhcmlmdS52MS5SZWNvbmNpbGVSZXN1bHQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSIzCg1Mb29rdXBSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJIrQECgtDbGFpbVJlY29yZBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRIfCgVzdGF0ZRgDIAEoDjIQLndhcmlmdS52MS5TdGF0ZRISCgphdHRlbXB0X2lkGAQgASgJEg8KB2F0dGVtcHQYBSABKA0SDQoFZmVuY2UYBiABKAMSJQoIdGFrZW92ZXIYByABKA4yEy53YXJpZnUudjEuVGFrZW92ZXISFgoOZGlnZXN0X3NjaGVtZXMYCCADKAkSLgoKY2xhaW1lZF9hdBgJIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKZ3JhbnRlZF9hdBgKIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLbGVhc2VfdW50aWwYCyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmV4cGlyZXNfYXQYDCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmV2ZW50X3RpbWUYDSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEicKBnJlc3VsdBgOIAEoCzIXLndhcmlmdS52MS5TdG9yZWRSZXN1bHQSLQoNb25fbGVhc2VfbG9zcxgPIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIRCglvcGVyYXRpb24YECABKAkSEQoJcmVmZXJlbmNlGBEgASgJIlIKDkxvb2t1cFJlc3BvbnNlEiYKBnJlY29yZBgBIAEoCzIWLndhcmlmdS52MS5DbGFpbVJlY29yZBIYChBwcm90b2NvbF92ZXJzaW9uGAIgASgNIiQKEEdldFBvbGljeVJlcXVlc3QSEAoIY29uc3VtZXIYASABKAkimwQKBlBvbGljeRItCg1vbl9sZWFzZV9sb3NzGAEgASgOMhYud2FyaWZ1LnYxLk9uTGVhc2VMb3NzEjAKDm9uX3VuYXZhaWxhYmxlGAIgASgOMhgud2FyaWZ1LnYxLk9uVW5hdmFpbGFibGUSNAoRcmVkZWxpdmVyeV93aW5kb3cYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLAoJcmV0ZW50aW9uGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEjAKDWxlYXNlX2RlZmF1bHQYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLAoJbGVhc2VfbWF4GAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEisKCGhvbGRfbWF4GAcgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhQKDGF0dGVtcHRzX21heBgIIAEoDRIYChByZXN1bHRfYnl0ZXNfbWF4GAkgASgNEhcKD2RpZ2VzdF9yZXF1aXJlZBgKIAEoCBIfChdhY2NlcHRfbm9fY29tbW9uX3NjaGVtZRgLIAEoCBIPCgdzbGlkaW5nGAwgASgIEicKCm9uX3Rvb19vbGQYDSABKA4yEy53YXJpZnUudjEuT25Ub29PbGQSGwoTZXZlbnRfdGltZV9yZXF1aXJlZBgOIAEoCCKBAgoRR2V0UG9saWN5UmVzcG9uc2USEAoIY29uc3VtZXIYASABKAkSIQoGcG9saWN5GAIgASgLMhEud2FyaWZ1LnYxLlBvbGljeRIPCgd2ZXJzaW9uGAMgASgJEhAKCGRlY2xhcmVkGAQgASgIEhgKEHByb3RvY29sX3ZlcnNpb24YBSABKA0SMAoNcmVmcmVzaF9hZnRlchgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIOCgZsYWJlbHMYByADKAkSOAoVcmVkZWxpdmVyeV93aW5kb3dfbWF4GAggASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uKsoBCghEZWNpc2lvbhIYChRERUNJU0lPTl9VTlNQRUNJRklFRBAAEhQKEERFQ0lTSU9OX0dSQU5URUQQARIWChJERUNJU0lPTl9EVVBMSUNBVEUQAhIYChRERUNJU0lPTl9JTl9QUk9HUkVTUxADEhUKEURFQ0lTSU9OX01JU01BVENIEAQSFQoRREVDSVNJT05fSU5fRE9VQlQQBRIUChBERUNJU0lPTl9UT09fT0xEEAYSGAoUREVDSVNJT05fVU5QUk9URUNURUQQBypWCghUYWtlb3ZlchIYChRUQUtFT1ZFUl9VTlNQRUNJRklFRBAAEhkKFVRBS0VPVkVSX0xFQVNFX0xBUFNFRBABEhUKEVRBS0VPVkVSX1JFTEVBU0VEEAIqTwoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASFQoRT1VUQ09NRV9TVUNDRUVERUQQARIUChBPVVRDT01FX1JFSkVDVEVEEAIq6QEKDVJlc3VsdE9taXR0ZWQSHgoaUkVTVUxUX09NSVRURURfVU5TUEVDSUZJRUQQABIcChhSRVNVTFRfT01JVFRFRF9UT09fTEFSR0UQARIbChdSRVNVTFRfT01JVFRFRF9TSFJFRERFRBACEh8KG1JFU1VMVF9PTUlUVEVEX0JBVENIX0JVREdFVBADEh0KGVJFU1VMVF9PTUlUVEVEX1NUT1JFX0ZVTEwQBBIdChlSRVNVTFRfT01JVFRFRF9VTlJFQURBQkxFEAUSHgoaUkVTVUxUX09NSVRURURfVU5QUk9URUNURUQQBiqZAQoFU3RhdGUSFQoRU1RBVEVfVU5TUEVDSUZJRUQQABIQCgxTVEFURV9BQlNFTlQQARIVChFTVEFURV9JTl9QUk9HUkVTUxACEhIKDlNUQVRFX1JFTEVBU0VEEAMSEgoOU1RBVEVfSU5fRE9VQlQQBBITCg9TVEFURV9DT01QTEVURUQQBRITCg9TVEFURV9GT1JHT1RURU4QBipdCgZTdGF0dXMSFgoSU1RBVFVTX1VOU1BFQ0lGSUVEEAASDQoJU1RBVFVTX09LEAESEAoMU1RBVFVTX1NUQUxFEAISGgoWU1RBVFVTX1JFU1VMVF9DT05GTElDVBADKl8KC09uTGVhc2VMb3NzEh0KGU9OX0xFQVNFX0xPU1NfVU5TUEVDSUZJRUQQABIZChVPTl9MRUFTRV9MT1NTX1JFR1JBTlQQARIWChJPTl9MRUFTRV9MT1NTX0hPTEQQAiptCg1PblVuYXZhaWxhYmxlEh4KGk9OX1VOQVZBSUxBQkxFX1VOU1BFQ0lGSUVEEAASHgoaT05fVU5BVkFJTEFCTEVfRkFJTF9DTE9TRUQQARIcChhPTl9VTkFWQUlMQUJMRV9GQUlMX09QRU4QAipTCghPblRvb09sZBIaChZPTl9UT09fT0xEX1VOU1BFQ0lGSUVEEAASFQoRT05fVE9PX09MRF9SRUZVU0UQARIUChBPTl9UT09fT0xEX0dSQU5UEAIqawoIRXZpZGVuY2USGAoURVZJREVOQ0VfVU5TUEVDSUZJRUQQABIQCgxFVklERU5DRV9SQU4QARIZChVFVklERU5DRV9NQVlfSEFWRV9SVU4QAhIYChRFVklERU5DRV9OT1RfU1RBUlRFRBADKpcCCgpTZXR0bGVtZW50EhoKFlNFVFRMRU1FTlRfVU5TUEVDSUZJRUQQABIYChRTRVRUTEVNRU5UX0NPTVBMRVRFRBABEhgKFFNFVFRMRU1FTlRfVU5DSEFOR0VEEAISFwoTU0VUVExFTUVOVF9SRUNPUkRFRBADEhgKFFNFVFRMRU1FTlRfUkFOX1RXSUNFEAQSFwoTU0VUVExFTUVOVF9DT05GTElDVBAFEhwKGFNFVFRMRU1FTlRfTUFZX1JVTl9UV0lDRRAGEhoKFlNFVFRMRU1FTlRfQ0FOTk9UX1RFTEwQBxIaChZTRVRUTEVNRU5UX1VOS05PV05fUlVOEAgSFwoTU0VUVExFTUVOVF9SRUxFQVNFRBAJMqsFCgxDbGFpbVNlcnZpY2USPwoFQ2xhaW0SFy53YXJpZnUudjEuQ2xhaW1SZXF1ZXN0Ghgud2FyaWZ1LnYxLkNsYWltUmVzcG9uc2UiA5ACAhJOCgpCYXRjaENsYWltEhwud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXF1ZXN0Gh0ud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXNwb25zZSIDkAICEkgKCENvbXBsZXRlEhoud2FyaWZ1LnYxLkNvbXBsZXRlUmVxdWVzdBobLndhcmlmdS52MS5Db21wbGV0ZVJlc3BvbnNlIgOQAgISVwoNQmF0Y2hDb21wbGV0ZRIfLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVxdWVzdBogLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVzcG9uc2UiA5ACAhJCCgZFeHRlbmQSGC53YXJpZnUudjEuRXh0ZW5kUmVxdWVzdBoZLndhcmlmdS52MS5FeHRlbmRSZXNwb25zZSIDkAICEkUKB1JlbGVhc2USGS53YXJpZnUudjEuUmVsZWFzZVJlcXVlc3QaGi53YXJpZnUudjEuUmVsZWFzZVJlc3BvbnNlIgOQAgISSwoJUmVjb25jaWxlEhsud2FyaWZ1LnYxLlJlY29uY2lsZVJlcXVlc3QaHC53YXJpZnUudjEuUmVjb25jaWxlUmVzcG9uc2UiA5ACAhJCCgZMb29rdXASGC53YXJpZnUudjEuTG9va3VwUmVxdWVzdBoZLndhcmlmdS52MS5Mb29rdXBSZXNwb25zZSIDkAIBEksKCUdldFBvbGljeRIbLndhcmlmdS52MS5HZXRQb2xpY3lSZXF1ZXN0Ghwud2FyaWZ1LnYxLkdldFBvbGljeVJlc3BvbnNlIgOQAgFCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
+  fileDesc("ChV3YXJpZnUvdjEvY2xhaW0ucHJvdG8SCXdhcmlmdS52MSInCgZEaWdlc3QSDgoGc2NoZW1lGAEgASgJEg0KBXZhbHVlGAIgASgMIogCCgpDb21wbGV0aW9uEiMKB291dGNvbWUYASABKA4yEi53YXJpZnUudjEuT3V0Y29tZRIOCgZyZXN1bHQYAiABKAwSFAoMY29udGVudF90eXBlGAMgASgJEjUKCG1ldGFkYXRhGAQgAygLMiMud2FyaWZ1LnYxLkNvbXBsZXRpb24uTWV0YWRhdGFFbnRyeRIwCg5yZXN1bHRfb21pdHRlZBgFIAEoDjIYLndhcmlmdS52MS5SZXN1bHRPbWl0dGVkEhUKDXJlc3VsdF9zaGEyNTYYBiABKAwaLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIqcCCgxTdG9yZWRSZXN1bHQSIwoHb3V0Y29tZRgBIAEoDjISLndhcmlmdS52MS5PdXRjb21lEg4KBnJlc3VsdBgCIAEoDBIUCgxjb250ZW50X3R5cGUYAyABKAkSNwoIbWV0YWRhdGEYBCADKAsyJS53YXJpZnUudjEuU3RvcmVkUmVzdWx0Lk1ldGFkYXRhRW50cnkSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIwCgxjb21wbGV0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGi8KDU1ldGFkYXRhRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASKRBQoMQ2xhaW1SZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSIgoHZGlnZXN0cxgEIAMoCzIRLndhcmlmdS52MS5EaWdlc3QSMwoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBIAIgBARItCgVsZWFzZRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgBiAEBEiwKBHdhaXQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAogBARIlCgZyZWNvcmQYCCABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIwCg5vbl91bmF2YWlsYWJsZRgJIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEhYKDmhpc3Rvcnlfd29ya2VyGAogASgJEhgKEGhpc3RvcnlfdHJhY2VfaWQYCyABKAkSGQoRaGlzdG9yeV9vcGVyYXRpb24YDCABKAkSGQoRaGlzdG9yeV9yZWZlcmVuY2UYDSABKAkSFQoNcmVjb3Zlcl9mZW5jZRgOIAEoAxIQCghvYnNlcnZlZBgPIAEoCBIXCg9oYXNfYWx0ZXJuYXRpdmUYECABKAgSOQoRcmVkZWxpdmVyeV93aW5kb3cYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IA4gBARIdCgRnYXRlGBIgASgLMg8ud2FyaWZ1LnYxLkdhdGVCDQoLX2V2ZW50X3RpbWVCCAoGX2xlYXNlQgcKBV93YWl0QhQKEl9yZWRlbGl2ZXJ5X3dpbmRvdyIsCgRHYXRlEhMKC2NyYXNoZXNfbWF4GAEgASgNEg8KB3Jlc3RhcnQYAiABKAginwEKCFByb2dyZXNzEg8KB2NyYXNoZXMYASABKA0SDwoHYXR0ZW1wdBgCIAEoDRImCgNhZ2UYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKQoGZHVlX2luGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhAKCGdpdmVuX3VwGAUgASgIEgwKBG5vdGUYBiABKAwi0wEKBUdyYW50Eg0KBWZlbmNlGAEgASgDEg8KB2F0dGVtcHQYAiABKA0SJQoIdGFrZW92ZXIYAyABKA4yEy53YXJpZnUudjEuVGFrZW92ZXISMgoPbGVhc2VfcmVtYWluaW5nGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhAKCHJlY29yZGVkGAUgASgIEhIKCmF0dGVtcHRfaWQYBiABKAkSKQoGd2FpdGVkGAcgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIk8KBURvdWJ0Eg0KBWZlbmNlGAEgASgDEg8KB2F0dGVtcHQYAiABKA0SJgoDYWdlGAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIp8DCg1DbGFpbVJlc3BvbnNlEiUKCGRlY2lzaW9uGAEgASgOMhMud2FyaWZ1LnYxLkRlY2lzaW9uEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhUKCGFjY2VwdGVkGAQgASgISACIAQESGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIfCgVncmFudBgGIAEoCzIQLndhcmlmdS52MS5HcmFudBInCgZyZXN1bHQYByABKAsyFy53YXJpZnUudjEuU3RvcmVkUmVzdWx0EhMKC293bl9hdHRlbXB0GAggASgIEi4KC3JldHJ5X2FmdGVyGAkgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi4KCmV4cGlyZXNfYXQYCiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEh8KBWRvdWJ0GAsgASgLMhAud2FyaWZ1LnYxLkRvdWJ0EiUKCHByb2dyZXNzGAwgASgLMhMud2FyaWZ1LnYxLlByb2dyZXNzQgsKCV9hY2NlcHRlZCI7ChFCYXRjaENsYWltUmVxdWVzdBImCgVpdGVtcxgBIAMoCzIXLndhcmlmdS52MS5DbGFpbVJlcXVlc3QibgoQQmF0Y2hDbGFpbVJlc3VsdBIpCgVjbGFpbRgBIAEoCzIYLndhcmlmdS52MS5DbGFpbVJlc3BvbnNlSAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IkIKEkJhdGNoQ2xhaW1SZXNwb25zZRIsCgdyZXN1bHRzGAEgAygLMhsud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXN1bHQigwEKD0NvbXBsZXRlUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDEikKCmNvbXBsZXRpb24YBSABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbiLoAQoQQ29tcGxldGVSZXNwb25zZRIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhUKCGFjY2VwdGVkGAQgASgISACIAQESGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIfCgVzdGF0ZRgGIAEoDjIQLndhcmlmdS52MS5TdGF0ZRIuCgpleHBpcmVzX2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcEILCglfYWNjZXB0ZWQiQQoUQmF0Y2hDb21wbGV0ZVJlcXVlc3QSKQoFaXRlbXMYASADKAsyGi53YXJpZnUudjEuQ29tcGxldGVSZXF1ZXN0IncKE0JhdGNoQ29tcGxldGVSZXN1bHQSLwoIY29tcGxldGUYASABKAsyGy53YXJpZnUudjEuQ29tcGxldGVSZXNwb25zZUgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJIChVCYXRjaENvbXBsZXRlUmVzcG9uc2USLwoHcmVzdWx0cxgBIAMoCzIeLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVzdWx0IowBCgpFeHRlbmRJdGVtEhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMSLQoFbGVhc2UYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAIgBAUIICgZfbGVhc2UiNQoNRXh0ZW5kUmVxdWVzdBIkCgVpdGVtcxgBIAMoCzIVLndhcmlmdS52MS5FeHRlbmRJdGVtIqoBCgxFeHRlbmRBbnN3ZXISIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIfCgVzdGF0ZRgEIAEoDjIQLndhcmlmdS52MS5TdGF0ZRIyCg9sZWFzZV9yZW1haW5pbmcYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iagoMRXh0ZW5kUmVzdWx0EikKBmV4dGVuZBgBIAEoCzIXLndhcmlmdS52MS5FeHRlbmRBbnN3ZXJIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiVAoORXh0ZW5kUmVzcG9uc2USKAoHcmVzdWx0cxgBIAMoCzIXLndhcmlmdS52MS5FeHRlbmRSZXN1bHQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSJXCg5SZWxlYXNlUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDIpMBCg9SZWxlYXNlUmVzcG9uc2USIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIYChBwcm90b2NvbF92ZXJzaW9uGAQgASgNEh8KBXN0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlImQKB0ZhaWx1cmUSKQoGZHVlX2luGAEgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB2dpdmVfdXAYAiABKAgSDAoEbm90ZRgDIAEoDBIPCgdyZWxlYXNlGAQgASgIInYKCFNhdmVJdGVtEhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMSIwoHZmFpbHVyZRgFIAEoCzISLndhcmlmdS52MS5GYWlsdXJlIjEKC1NhdmVSZXF1ZXN0EiIKBWl0ZW1zGAEgAygLMhMud2FyaWZ1LnYxLlNhdmVJdGVtInQKClNhdmVBbnN3ZXISIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIfCgVzdGF0ZRgEIAEoDjIQLndhcmlmdS52MS5TdGF0ZSJkCgpTYXZlUmVzdWx0EiUKBHNhdmUYASABKAsyFS53YXJpZnUudjEuU2F2ZUFuc3dlckgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJQCgxTYXZlUmVzcG9uc2USJgoHcmVzdWx0cxgBIAMoCzIVLndhcmlmdS52MS5TYXZlUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0i6QEKDVJlY29uY2lsZUl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRIiCgdkaWdlc3RzGAQgAygLMhEud2FyaWZ1LnYxLkRpZ2VzdBIlCghldmlkZW5jZRgFIAEoDjITLndhcmlmdS52MS5FdmlkZW5jZRIqCgZyYW5fYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEikKCmNvbXBsZXRpb24YByABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbiI7ChBSZWNvbmNpbGVSZXF1ZXN0EicKBWl0ZW1zGAEgAygLMhgud2FyaWZ1LnYxLlJlY29uY2lsZUl0ZW0iqQEKD1JlY29uY2lsZUFuc3dlchIpCgpzZXR0bGVtZW50GAEgASgOMhUud2FyaWZ1LnYxLlNldHRsZW1lbnQSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSEgoKYXR0ZW1wdF9pZBgEIAEoCRIfCgVzdGF0ZRgFIAEoDjIQLndhcmlmdS52MS5TdGF0ZRISCgpmaW5kaW5nX2lkGAYgASgJInMKD1JlY29uY2lsZVJlc3VsdBIvCglyZWNvbmNpbGUYASABKAsyGi53YXJpZnUudjEuUmVjb25jaWxlQW5zd2VySAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IloKEVJlY29uY2lsZVJlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi53YXJpZnUudjEuUmVjb25jaWxlUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iMwoNTG9va3VwUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCSLrBAoLQ2xhaW1SZWNvcmQSEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSHwoFc3RhdGUYAyABKA4yEC53YXJpZnUudjEuU3RhdGUSEgoKYXR0ZW1wdF9pZBgEIAEoCRIPCgdhdHRlbXB0GAUgASgNEg0KBWZlbmNlGAYgASgDEiUKCHRha2VvdmVyGAcgASgOMhMud2FyaWZ1LnYxLlRha2VvdmVyEhYKDmRpZ2VzdF9zY2hlbWVzGAggAygJEi4KCmNsYWltZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmdyYW50ZWRfYXQYCiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2xlYXNlX3VudGlsGAsgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpleHBpcmVzX2F0GAwgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpldmVudF90aW1lGA0gASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBInCgZyZXN1bHQYDiABKAsyFy53YXJpZnUudjEuU3RvcmVkUmVzdWx0Ei0KDW9uX2xlYXNlX2xvc3MYDyABKA4yFi53YXJpZnUudjEuT25MZWFzZUxvc3MSEQoJb3BlcmF0aW9uGBAgASgJEhEKCXJlZmVyZW5jZRgRIAEoCRIlCghwcm9ncmVzcxgSIAEoCzITLndhcmlmdS52MS5Qcm9ncmVzcxIOCgZmYWlsZWQYEyABKAgiUgoOTG9va3VwUmVzcG9uc2USJgoGcmVjb3JkGAEgASgLMhYud2FyaWZ1LnYxLkNsYWltUmVjb3JkEhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iJAoQR2V0UG9saWN5UmVxdWVzdBIQCghjb25zdW1lchgBIAEoCSKbBAoGUG9saWN5Ei0KDW9uX2xlYXNlX2xvc3MYASABKA4yFi53YXJpZnUudjEuT25MZWFzZUxvc3MSMAoOb25fdW5hdmFpbGFibGUYAiABKA4yGC53YXJpZnUudjEuT25VbmF2YWlsYWJsZRI0ChFyZWRlbGl2ZXJ5X3dpbmRvdxgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglyZXRlbnRpb24YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SMAoNbGVhc2VfZGVmYXVsdBgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIsCglsZWFzZV9tYXgYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKwoIaG9sZF9tYXgYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SFAoMYXR0ZW1wdHNfbWF4GAggASgNEhgKEHJlc3VsdF9ieXRlc19tYXgYCSABKA0SFwoPZGlnZXN0X3JlcXVpcmVkGAogASgIEh8KF2FjY2VwdF9ub19jb21tb25fc2NoZW1lGAsgASgIEg8KB3NsaWRpbmcYDCABKAgSJwoKb25fdG9vX29sZBgNIAEoDjITLndhcmlmdS52MS5PblRvb09sZBIbChNldmVudF90aW1lX3JlcXVpcmVkGA4gASgIIoECChFHZXRQb2xpY3lSZXNwb25zZRIQCghjb25zdW1lchgBIAEoCRIhCgZwb2xpY3kYAiABKAsyES53YXJpZnUudjEuUG9saWN5Eg8KB3ZlcnNpb24YAyABKAkSEAoIZGVjbGFyZWQYBCABKAgSGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIwCg1yZWZyZXNoX2FmdGVyGAYgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg4KBmxhYmVscxgHIAMoCRI4ChVyZWRlbGl2ZXJ5X3dpbmRvd19tYXgYCCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24q4QEKCERlY2lzaW9uEhgKFERFQ0lTSU9OX1VOU1BFQ0lGSUVEEAASFAoQREVDSVNJT05fR1JBTlRFRBABEhYKEkRFQ0lTSU9OX0RVUExJQ0FURRACEhgKFERFQ0lTSU9OX0lOX1BST0dSRVNTEAMSFQoRREVDSVNJT05fTUlTTUFUQ0gQBBIVChFERUNJU0lPTl9JTl9ET1VCVBAFEhQKEERFQ0lTSU9OX1RPT19PTEQQBhIYChRERUNJU0lPTl9VTlBST1RFQ1RFRBAHEhUKEURFQ0lTSU9OX0RFRkVSUkVEEAgqVgoIVGFrZW92ZXISGAoUVEFLRU9WRVJfVU5TUEVDSUZJRUQQABIZChVUQUtFT1ZFUl9MRUFTRV9MQVBTRUQQARIVChFUQUtFT1ZFUl9SRUxFQVNFRBACKk8KB091dGNvbWUSFwoTT1VUQ09NRV9VTlNQRUNJRklFRBAAEhUKEU9VVENPTUVfU1VDQ0VFREVEEAESFAoQT1VUQ09NRV9SRUpFQ1RFRBACKukBCg1SZXN1bHRPbWl0dGVkEh4KGlJFU1VMVF9PTUlUVEVEX1VOU1BFQ0lGSUVEEAASHAoYUkVTVUxUX09NSVRURURfVE9PX0xBUkdFEAESGwoXUkVTVUxUX09NSVRURURfU0hSRURERUQQAhIfChtSRVNVTFRfT01JVFRFRF9CQVRDSF9CVURHRVQQAxIdChlSRVNVTFRfT01JVFRFRF9TVE9SRV9GVUxMEAQSHQoZUkVTVUxUX09NSVRURURfVU5SRUFEQUJMRRAFEh4KGlJFU1VMVF9PTUlUVEVEX1VOUFJPVEVDVEVEEAYqmQEKBVN0YXRlEhUKEVNUQVRFX1VOU1BFQ0lGSUVEEAASEAoMU1RBVEVfQUJTRU5UEAESFQoRU1RBVEVfSU5fUFJPR1JFU1MQAhISCg5TVEFURV9SRUxFQVNFRBADEhIKDlNUQVRFX0lOX0RPVUJUEAQSEwoPU1RBVEVfQ09NUExFVEVEEAUSEwoPU1RBVEVfRk9SR09UVEVOEAYqXQoGU3RhdHVzEhYKElNUQVRVU19VTlNQRUNJRklFRBAAEg0KCVNUQVRVU19PSxABEhAKDFNUQVRVU19TVEFMRRACEhoKFlNUQVRVU19SRVNVTFRfQ09ORkxJQ1QQAypfCgtPbkxlYXNlTG9zcxIdChlPTl9MRUFTRV9MT1NTX1VOU1BFQ0lGSUVEEAASGQoVT05fTEVBU0VfTE9TU19SRUdSQU5UEAESFgoST05fTEVBU0VfTE9TU19IT0xEEAIqbQoNT25VbmF2YWlsYWJsZRIeChpPTl9VTkFWQUlMQUJMRV9VTlNQRUNJRklFRBAAEh4KGk9OX1VOQVZBSUxBQkxFX0ZBSUxfQ0xPU0VEEAESHAoYT05fVU5BVkFJTEFCTEVfRkFJTF9PUEVOEAIqUwoIT25Ub29PbGQSGgoWT05fVE9PX09MRF9VTlNQRUNJRklFRBAAEhUKEU9OX1RPT19PTERfUkVGVVNFEAESFAoQT05fVE9PX09MRF9HUkFOVBACKmsKCEV2aWRlbmNlEhgKFEVWSURFTkNFX1VOU1BFQ0lGSUVEEAASEAoMRVZJREVOQ0VfUkFOEAESGQoVRVZJREVOQ0VfTUFZX0hBVkVfUlVOEAISGAoURVZJREVOQ0VfTk9UX1NUQVJURUQQAyqXAgoKU2V0dGxlbWVudBIaChZTRVRUTEVNRU5UX1VOU1BFQ0lGSUVEEAASGAoUU0VUVExFTUVOVF9DT01QTEVURUQQARIYChRTRVRUTEVNRU5UX1VOQ0hBTkdFRBACEhcKE1NFVFRMRU1FTlRfUkVDT1JERUQQAxIYChRTRVRUTEVNRU5UX1JBTl9UV0lDRRAEEhcKE1NFVFRMRU1FTlRfQ09ORkxJQ1QQBRIcChhTRVRUTEVNRU5UX01BWV9SVU5fVFdJQ0UQBhIaChZTRVRUTEVNRU5UX0NBTk5PVF9URUxMEAcSGgoWU0VUVExFTUVOVF9VTktOT1dOX1JVThAIEhcKE1NFVFRMRU1FTlRfUkVMRUFTRUQQCTLpBQoMQ2xhaW1TZXJ2aWNlEj8KBUNsYWltEhcud2FyaWZ1LnYxLkNsYWltUmVxdWVzdBoYLndhcmlmdS52MS5DbGFpbVJlc3BvbnNlIgOQAgISTgoKQmF0Y2hDbGFpbRIcLndhcmlmdS52MS5CYXRjaENsYWltUmVxdWVzdBodLndhcmlmdS52MS5CYXRjaENsYWltUmVzcG9uc2UiA5ACAhJICghDb21wbGV0ZRIaLndhcmlmdS52MS5Db21wbGV0ZVJlcXVlc3QaGy53YXJpZnUudjEuQ29tcGxldGVSZXNwb25zZSIDkAICElcKDUJhdGNoQ29tcGxldGUSHy53YXJpZnUudjEuQmF0Y2hDb21wbGV0ZVJlcXVlc3QaIC53YXJpZnUudjEuQmF0Y2hDb21wbGV0ZVJlc3BvbnNlIgOQAgISQgoGRXh0ZW5kEhgud2FyaWZ1LnYxLkV4dGVuZFJlcXVlc3QaGS53YXJpZnUudjEuRXh0ZW5kUmVzcG9uc2UiA5ACAhJFCgdSZWxlYXNlEhkud2FyaWZ1LnYxLlJlbGVhc2VSZXF1ZXN0Ghoud2FyaWZ1LnYxLlJlbGVhc2VSZXNwb25zZSIDkAICEjwKBFNhdmUSFi53YXJpZnUudjEuU2F2ZVJlcXVlc3QaFy53YXJpZnUudjEuU2F2ZVJlc3BvbnNlIgOQAgISSwoJUmVjb25jaWxlEhsud2FyaWZ1LnYxLlJlY29uY2lsZVJlcXVlc3QaHC53YXJpZnUudjEuUmVjb25jaWxlUmVzcG9uc2UiA5ACAhJCCgZMb29rdXASGC53YXJpZnUudjEuTG9va3VwUmVxdWVzdBoZLndhcmlmdS52MS5Mb29rdXBSZXNwb25zZSIDkAIBEksKCUdldFBvbGljeRIbLndhcmlmdS52MS5HZXRQb2xpY3lSZXF1ZXN0Ghwud2FyaWZ1LnYxLkdldFBvbGljeVJlc3BvbnNlIgOQAgFCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
 
 /**
  * Digest is a fingerprint of an event's content. The server compares digests of the
@@ -305,6 +305,15 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
    * @generated from field: optional google.protobuf.Duration redelivery_window = 17;
    */
   redeliveryWindow?: Duration | undefined;
+
+  /**
+   * If set, the claim is DEFERRED while the event's next run is not due, and if it has more
+   * crashes than the gate accepts. The holder of the grant must report a failure with Save.
+   * A claim with record ignores it.
+   *
+   * @generated from field: warifu.v1.Gate gate = 18;
+   */
+  gate?: Gate | undefined;
 };
 
 /**
@@ -313,6 +322,92 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
  */
 export const ClaimRequestSchema: GenMessage<ClaimRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 3);
+
+/**
+ * Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
+ *
+ * @generated from message warifu.v1.Gate
+ */
+export type Gate = Message<"warifu.v1.Gate"> & {
+  /**
+   * The most crashes that the claim accepts.
+   *
+   * @generated from field: uint32 crashes_max = 1;
+   */
+  crashesMax: number;
+
+  /**
+   * If true, the claim accepts any progress, and its grant starts with no crashes and no
+   * schedule. A replay of a dead letter sets this.
+   *
+   * @generated from field: bool restart = 2;
+   */
+  restart: boolean;
+};
+
+/**
+ * Describes the message warifu.v1.Gate.
+ * Use `create(GateSchema)` to create a new message.
+ */
+export const GateSchema: GenMessage<Gate> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 4);
+
+/**
+ * Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
+ *
+ * @generated from message warifu.v1.Progress
+ */
+export type Progress = Message<"warifu.v1.Progress"> & {
+  /**
+   * The consecutive grants whose lease expired without a report from their holder. A grant
+   * is added for good when a claim with a gate takes it over.
+   *
+   * @generated from field: uint32 crashes = 1;
+   */
+  crashes: number;
+
+  /**
+   * The number of the record's latest grant.
+   *
+   * @generated from field: uint32 attempt = 2;
+   */
+  attempt: number;
+
+  /**
+   * The time since the latest failure was reported, or since the latest crashed lease ended.
+   *
+   * @generated from field: google.protobuf.Duration age = 3;
+   */
+  age?: Duration | undefined;
+
+  /**
+   * The time until the next run is due. Absent if it is due, and with given_up.
+   *
+   * @generated from field: google.protobuf.Duration due_in = 4;
+   */
+  dueIn?: Duration | undefined;
+
+  /**
+   * True if the latest failure has left no further run.
+   *
+   * @generated from field: bool given_up = 5;
+   */
+  givenUp: boolean;
+
+  /**
+   * The note of the latest failure.
+   *
+   * @generated from field: bytes note = 6;
+   */
+  note: Uint8Array;
+};
+
+/**
+ * Describes the message warifu.v1.Progress.
+ * Use `create(ProgressSchema)` to create a new message.
+ */
+export const ProgressSchema: GenMessage<Progress> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 5);
 
 /**
  * Grant is an attempt's permission to process an event.
@@ -376,7 +471,7 @@ export type Grant = Message<"warifu.v1.Grant"> & {
  * Use `create(GrantSchema)` to create a new message.
  */
 export const GrantSchema: GenMessage<Grant> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 4);
+  messageDesc(file_warifu_v1_claim, 6);
 
 /**
  * Doubt describes the attempt whose outcome is unknown. To recover its event, wait until
@@ -412,7 +507,7 @@ export type Doubt = Message<"warifu.v1.Doubt"> & {
  * Use `create(DoubtSchema)` to create a new message.
  */
 export const DoubtSchema: GenMessage<Doubt> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 5);
+  messageDesc(file_warifu_v1_claim, 7);
 
 /**
  * @generated from message warifu.v1.ClaimResponse
@@ -492,6 +587,13 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
    * @generated from field: warifu.v1.Doubt doubt = 11;
    */
   doubt?: Doubt | undefined;
+
+  /**
+   * Set with DEFERRED, and with GRANTED if the record has progress.
+   *
+   * @generated from field: warifu.v1.Progress progress = 12;
+   */
+  progress?: Progress | undefined;
 };
 
 /**
@@ -499,7 +601,7 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
  * Use `create(ClaimResponseSchema)` to create a new message.
  */
 export const ClaimResponseSchema: GenMessage<ClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 6);
+  messageDesc(file_warifu_v1_claim, 8);
 
 /**
  * @generated from message warifu.v1.BatchClaimRequest
@@ -516,7 +618,7 @@ export type BatchClaimRequest = Message<"warifu.v1.BatchClaimRequest"> & {
  * Use `create(BatchClaimRequestSchema)` to create a new message.
  */
 export const BatchClaimRequestSchema: GenMessage<BatchClaimRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 7);
+  messageDesc(file_warifu_v1_claim, 9);
 
 /**
  * BatchClaimResult is the decision or error for one item.
@@ -547,7 +649,7 @@ export type BatchClaimResult = Message<"warifu.v1.BatchClaimResult"> & {
  * Use `create(BatchClaimResultSchema)` to create a new message.
  */
 export const BatchClaimResultSchema: GenMessage<BatchClaimResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 8);
+  messageDesc(file_warifu_v1_claim, 10);
 
 /**
  * @generated from message warifu.v1.BatchClaimResponse
@@ -566,7 +668,7 @@ export type BatchClaimResponse = Message<"warifu.v1.BatchClaimResponse"> & {
  * Use `create(BatchClaimResponseSchema)` to create a new message.
  */
 export const BatchClaimResponseSchema: GenMessage<BatchClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 9);
+  messageDesc(file_warifu_v1_claim, 11);
 
 /**
  * @generated from message warifu.v1.CompleteRequest
@@ -603,7 +705,7 @@ export type CompleteRequest = Message<"warifu.v1.CompleteRequest"> & {
  * Use `create(CompleteRequestSchema)` to create a new message.
  */
 export const CompleteRequestSchema: GenMessage<CompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 10);
+  messageDesc(file_warifu_v1_claim, 12);
 
 /**
  * @generated from message warifu.v1.CompleteResponse
@@ -652,7 +754,7 @@ export type CompleteResponse = Message<"warifu.v1.CompleteResponse"> & {
  * Use `create(CompleteResponseSchema)` to create a new message.
  */
 export const CompleteResponseSchema: GenMessage<CompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 11);
+  messageDesc(file_warifu_v1_claim, 13);
 
 /**
  * @generated from message warifu.v1.BatchCompleteRequest
@@ -669,7 +771,7 @@ export type BatchCompleteRequest = Message<"warifu.v1.BatchCompleteRequest"> & {
  * Use `create(BatchCompleteRequestSchema)` to create a new message.
  */
 export const BatchCompleteRequestSchema: GenMessage<BatchCompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 12);
+  messageDesc(file_warifu_v1_claim, 14);
 
 /**
  * BatchCompleteResult is the response or error for one item.
@@ -700,7 +802,7 @@ export type BatchCompleteResult = Message<"warifu.v1.BatchCompleteResult"> & {
  * Use `create(BatchCompleteResultSchema)` to create a new message.
  */
 export const BatchCompleteResultSchema: GenMessage<BatchCompleteResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 13);
+  messageDesc(file_warifu_v1_claim, 15);
 
 /**
  * @generated from message warifu.v1.BatchCompleteResponse
@@ -717,7 +819,7 @@ export type BatchCompleteResponse = Message<"warifu.v1.BatchCompleteResponse"> &
  * Use `create(BatchCompleteResponseSchema)` to create a new message.
  */
 export const BatchCompleteResponseSchema: GenMessage<BatchCompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 14);
+  messageDesc(file_warifu_v1_claim, 16);
 
 /**
  * ExtendItem identifies an attempt whose lease to renew.
@@ -760,7 +862,7 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
  * Use `create(ExtendItemSchema)` to create a new message.
  */
 export const ExtendItemSchema: GenMessage<ExtendItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 15);
+  messageDesc(file_warifu_v1_claim, 17);
 
 /**
  * @generated from message warifu.v1.ExtendRequest
@@ -777,7 +879,7 @@ export type ExtendRequest = Message<"warifu.v1.ExtendRequest"> & {
  * Use `create(ExtendRequestSchema)` to create a new message.
  */
 export const ExtendRequestSchema: GenMessage<ExtendRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 16);
+  messageDesc(file_warifu_v1_claim, 18);
 
 /**
  * ExtendAnswer is the result of renewing one lease.
@@ -818,7 +920,7 @@ export type ExtendAnswer = Message<"warifu.v1.ExtendAnswer"> & {
  * Use `create(ExtendAnswerSchema)` to create a new message.
  */
 export const ExtendAnswerSchema: GenMessage<ExtendAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 17);
+  messageDesc(file_warifu_v1_claim, 19);
 
 /**
  * ExtendResult is the response or error for one item.
@@ -849,7 +951,7 @@ export type ExtendResult = Message<"warifu.v1.ExtendResult"> & {
  * Use `create(ExtendResultSchema)` to create a new message.
  */
 export const ExtendResultSchema: GenMessage<ExtendResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 18);
+  messageDesc(file_warifu_v1_claim, 20);
 
 /**
  * @generated from message warifu.v1.ExtendResponse
@@ -873,7 +975,7 @@ export type ExtendResponse = Message<"warifu.v1.ExtendResponse"> & {
  * Use `create(ExtendResponseSchema)` to create a new message.
  */
 export const ExtendResponseSchema: GenMessage<ExtendResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 19);
+  messageDesc(file_warifu_v1_claim, 21);
 
 /**
  * @generated from message warifu.v1.ReleaseRequest
@@ -905,7 +1007,7 @@ export type ReleaseRequest = Message<"warifu.v1.ReleaseRequest"> & {
  * Use `create(ReleaseRequestSchema)` to create a new message.
  */
 export const ReleaseRequestSchema: GenMessage<ReleaseRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 20);
+  messageDesc(file_warifu_v1_claim, 22);
 
 /**
  * @generated from message warifu.v1.ReleaseResponse
@@ -942,7 +1044,203 @@ export type ReleaseResponse = Message<"warifu.v1.ReleaseResponse"> & {
  * Use `create(ReleaseResponseSchema)` to create a new message.
  */
 export const ReleaseResponseSchema: GenMessage<ReleaseResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 21);
+  messageDesc(file_warifu_v1_claim, 23);
+
+/**
+ * Failure reports that an attempt has ended without an outcome. It resets the event's crashes.
+ * An attempt fails only once, so a resent or delayed report changes nothing.
+ *
+ * @generated from message warifu.v1.Failure
+ */
+export type Failure = Message<"warifu.v1.Failure"> & {
+  /**
+   * The time until the next run is due, from 0 to 400 days. It holds back only claims with a gate.
+   *
+   * @generated from field: google.protobuf.Duration due_in = 1;
+   */
+  dueIn?: Duration | undefined;
+
+  /**
+   * If true, there is to be no further run. Claims with a gate are DEFERRED until one restarts
+   * the event, or an operator retries it.
+   *
+   * @generated from field: bool give_up = 2;
+   */
+  giveUp: boolean;
+
+  /**
+   * The caller's retry schedule: at most 128 opaque bytes, which are stored unencrypted.
+   *
+   * @generated from field: bytes note = 3;
+   */
+  note: Uint8Array;
+
+  /**
+   * If true, the attempt had no side effect, and its grant is released. Otherwise its lease
+   * is left to expire.
+   *
+   * @generated from field: bool release = 4;
+   */
+  release: boolean;
+};
+
+/**
+ * Describes the message warifu.v1.Failure.
+ * Use `create(FailureSchema)` to create a new message.
+ */
+export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 24);
+
+/**
+ * SaveItem is a change of progress by the attempt that holds the event.
+ *
+ * @generated from message warifu.v1.SaveItem
+ */
+export type SaveItem = Message<"warifu.v1.SaveItem"> & {
+  /**
+   * @generated from field: string consumer = 1;
+   */
+  consumer: string;
+
+  /**
+   * @generated from field: string event_id = 2;
+   */
+  eventId: string;
+
+  /**
+   * @generated from field: string attempt_id = 3;
+   */
+  attemptId: string;
+
+  /**
+   * @generated from field: int64 fence = 4;
+   */
+  fence: bigint;
+
+  /**
+   * Required.
+   *
+   * @generated from field: warifu.v1.Failure failure = 5;
+   */
+  failure?: Failure | undefined;
+};
+
+/**
+ * Describes the message warifu.v1.SaveItem.
+ * Use `create(SaveItemSchema)` to create a new message.
+ */
+export const SaveItemSchema: GenMessage<SaveItem> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 25);
+
+/**
+ * @generated from message warifu.v1.SaveRequest
+ */
+export type SaveRequest = Message<"warifu.v1.SaveRequest"> & {
+  /**
+   * @generated from field: repeated warifu.v1.SaveItem items = 1;
+   */
+  items: SaveItem[];
+};
+
+/**
+ * Describes the message warifu.v1.SaveRequest.
+ * Use `create(SaveRequestSchema)` to create a new message.
+ */
+export const SaveRequestSchema: GenMessage<SaveRequest> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 26);
+
+/**
+ * SaveAnswer is the result of one save.
+ *
+ * @generated from message warifu.v1.SaveAnswer
+ */
+export type SaveAnswer = Message<"warifu.v1.SaveAnswer"> & {
+  /**
+   * @generated from field: warifu.v1.Status status = 1;
+   */
+  status: Status;
+
+  /**
+   * @generated from field: string consumer = 2;
+   */
+  consumer: string;
+
+  /**
+   * @generated from field: string event_id = 3;
+   */
+  eventId: string;
+
+  /**
+   * The state after this call.
+   *
+   * @generated from field: warifu.v1.State state = 4;
+   */
+  state: State;
+};
+
+/**
+ * Describes the message warifu.v1.SaveAnswer.
+ * Use `create(SaveAnswerSchema)` to create a new message.
+ */
+export const SaveAnswerSchema: GenMessage<SaveAnswer> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 27);
+
+/**
+ * SaveResult is the response or error for one item.
+ *
+ * @generated from message warifu.v1.SaveResult
+ */
+export type SaveResult = Message<"warifu.v1.SaveResult"> & {
+  /**
+   * @generated from oneof warifu.v1.SaveResult.result
+   */
+  result: {
+    /**
+     * @generated from field: warifu.v1.SaveAnswer save = 1;
+     */
+    value: SaveAnswer;
+    case: "save";
+  } | {
+    /**
+     * @generated from field: warifu.v1.ItemError error = 2;
+     */
+    value: ItemError;
+    case: "error";
+  } | { case: undefined; value?: undefined };
+};
+
+/**
+ * Describes the message warifu.v1.SaveResult.
+ * Use `create(SaveResultSchema)` to create a new message.
+ */
+export const SaveResultSchema: GenMessage<SaveResult> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 28);
+
+/**
+ * @generated from message warifu.v1.SaveResponse
+ */
+export type SaveResponse = Message<"warifu.v1.SaveResponse"> & {
+  /**
+   * One result per item, in request order.
+   *
+   * @generated from field: repeated warifu.v1.SaveResult results = 1;
+   */
+  results: SaveResult[];
+
+  /**
+   * Always 1.
+   *
+   * @generated from field: uint32 protocol_version = 2;
+   */
+  protocolVersion: number;
+};
+
+/**
+ * Describes the message warifu.v1.SaveResponse.
+ * Use `create(SaveResponseSchema)` to create a new message.
+ */
+export const SaveResponseSchema: GenMessage<SaveResponse> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 29);
 
 /**
  * ReconcileItem describes one run that had no grant.
@@ -1003,7 +1301,7 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
  * Use `create(ReconcileItemSchema)` to create a new message.
  */
 export const ReconcileItemSchema: GenMessage<ReconcileItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 22);
+  messageDesc(file_warifu_v1_claim, 30);
 
 /**
  * @generated from message warifu.v1.ReconcileRequest
@@ -1020,7 +1318,7 @@ export type ReconcileRequest = Message<"warifu.v1.ReconcileRequest"> & {
  * Use `create(ReconcileRequestSchema)` to create a new message.
  */
 export const ReconcileRequestSchema: GenMessage<ReconcileRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 23);
+  messageDesc(file_warifu_v1_claim, 31);
 
 /**
  * ReconcileAnswer is the result of reconciling one run.
@@ -1069,7 +1367,7 @@ export type ReconcileAnswer = Message<"warifu.v1.ReconcileAnswer"> & {
  * Use `create(ReconcileAnswerSchema)` to create a new message.
  */
 export const ReconcileAnswerSchema: GenMessage<ReconcileAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 24);
+  messageDesc(file_warifu_v1_claim, 32);
 
 /**
  * ReconcileResult is the response or error for one item.
@@ -1100,7 +1398,7 @@ export type ReconcileResult = Message<"warifu.v1.ReconcileResult"> & {
  * Use `create(ReconcileResultSchema)` to create a new message.
  */
 export const ReconcileResultSchema: GenMessage<ReconcileResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 25);
+  messageDesc(file_warifu_v1_claim, 33);
 
 /**
  * @generated from message warifu.v1.ReconcileResponse
@@ -1126,7 +1424,7 @@ export type ReconcileResponse = Message<"warifu.v1.ReconcileResponse"> & {
  * Use `create(ReconcileResponseSchema)` to create a new message.
  */
 export const ReconcileResponseSchema: GenMessage<ReconcileResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 26);
+  messageDesc(file_warifu_v1_claim, 34);
 
 /**
  * @generated from message warifu.v1.LookupRequest
@@ -1148,7 +1446,7 @@ export type LookupRequest = Message<"warifu.v1.LookupRequest"> & {
  * Use `create(LookupRequestSchema)` to create a new message.
  */
 export const LookupRequestSchema: GenMessage<LookupRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 27);
+  messageDesc(file_warifu_v1_claim, 35);
 
 /**
  * ClaimRecord is the stored record of one event for one consumer.
@@ -1248,6 +1546,21 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
    * @generated from field: string reference = 17;
    */
   reference: string;
+
+  /**
+   * The event's crashes and its next run, without the note. Absent unless the record has progress.
+   *
+   * @generated from field: warifu.v1.Progress progress = 18;
+   */
+  progress?: Progress | undefined;
+
+  /**
+   * With IN_PROGRESS, true if the attempt has reported a failure. It is no longer running,
+   * and its lease is left to expire.
+   *
+   * @generated from field: bool failed = 19;
+   */
+  failed: boolean;
 };
 
 /**
@@ -1255,7 +1568,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
  * Use `create(ClaimRecordSchema)` to create a new message.
  */
 export const ClaimRecordSchema: GenMessage<ClaimRecord> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 28);
+  messageDesc(file_warifu_v1_claim, 36);
 
 /**
  * @generated from message warifu.v1.LookupResponse
@@ -1279,7 +1592,7 @@ export type LookupResponse = Message<"warifu.v1.LookupResponse"> & {
  * Use `create(LookupResponseSchema)` to create a new message.
  */
 export const LookupResponseSchema: GenMessage<LookupResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 29);
+  messageDesc(file_warifu_v1_claim, 37);
 
 /**
  * @generated from message warifu.v1.GetPolicyRequest
@@ -1296,7 +1609,7 @@ export type GetPolicyRequest = Message<"warifu.v1.GetPolicyRequest"> & {
  * Use `create(GetPolicyRequestSchema)` to create a new message.
  */
 export const GetPolicyRequestSchema: GenMessage<GetPolicyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 30);
+  messageDesc(file_warifu_v1_claim, 38);
 
 /**
  * Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
@@ -1392,7 +1705,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
  * Use `create(PolicySchema)` to create a new message.
  */
 export const PolicySchema: GenMessage<Policy> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 31);
+  messageDesc(file_warifu_v1_claim, 39);
 
 /**
  * @generated from message warifu.v1.GetPolicyResponse
@@ -1456,7 +1769,7 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
  * Use `create(GetPolicyResponseSchema)` to create a new message.
  */
 export const GetPolicyResponseSchema: GenMessage<GetPolicyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 32);
+  messageDesc(file_warifu_v1_claim, 40);
 
 /**
  * Decision is the result of a claim.
@@ -1522,6 +1835,14 @@ export enum Decision {
    * @generated from enum value: DECISION_UNPROTECTED = 7;
    */
   UNPROTECTED = 7,
+
+  /**
+   * The claim would be granted, but its gate does not accept the event's progress.
+   * Nothing was written. A claim without a gate never receives this decision.
+   *
+   * @generated from enum value: DECISION_DEFERRED = 8;
+   */
+  DEFERRED = 8,
 }
 
 /**
@@ -1723,7 +2044,7 @@ export const StateSchema: GenEnum<State> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 4);
 
 /**
- * Status is the result of Complete, Extend or Release.
+ * Status is the result of Complete, Extend, Release or Save.
  *
  * @generated from enum warifu.v1.Status
  */
@@ -2064,6 +2385,17 @@ export const ClaimService: GenService<{
     methodKind: "unary";
     input: typeof ReleaseRequestSchema;
     output: typeof ReleaseResponseSchema;
+  },
+  /**
+   * Save stores the progress of up to 500 attempts. It is accepted after the lease has
+   * expired too, until the event is granted again, completed or forgotten.
+   *
+   * @generated from rpc warifu.v1.ClaimService.Save
+   */
+  save: {
+    methodKind: "unary";
+    input: typeof SaveRequestSchema;
+    output: typeof SaveResponseSchema;
   },
   /**
    * Reconcile reports runs that happened, or may have happened, without a grant.
