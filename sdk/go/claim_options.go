@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 // ClaimOption configures a single claim.
@@ -19,6 +21,8 @@ type claimSettings struct {
 	wait        time.Duration
 	failClosed  bool // asks the server to fail closed regardless of the consumer's policy
 	alreadyRan  bool // the event has run or may have, so the claim must not fail open
+
+	gate *progress.Claim // set only by the consumer loop, which then reports a failure itself
 
 	recovery     *recovery
 	recoverFence int64 // of the attempt in doubt whose effect was looked up

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/hooks"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // clientHooks has the operations that the consumer loop, the middleware and the proxy need beyond
@@ -17,6 +19,34 @@ type provideHooks = hooks.Provide[clientHooks] //nolint:unused // Client embeds 
 // ObserveHints returns the option that [observeHints] describes.
 func (clientHooks) ObserveHints(unusable error, alternatives ...Event) ClaimOption {
 	return &observeHints{alternatives, unusable}
+}
+
+// DoGated is [Client.Do] with a gate, in which it stores what the claim has found. A deferral gives
+// [ErrInProgress]. The caller must report a handler's error with Save, which also releases the grant.
+//
+//nolint:revive // the client comes before the context, as a receiver would
+func (clientHooks) DoGated(c *Client, ctx context.Context, e *Event, handler Handler, opts []ClaimOption, gate *progress.Claim) (Result, error) {
+	return c.doGated(ctx, e, handler, opts, gate)
+}
+
+// Save reports a failure under a gated grant. It returns an error if the server has not answered, and then
+// resends the report in the background, as it would a release.
+//
+//nolint:revive // the client comes before the context, as a receiver would
+func (clientHooks) Save(c *Client, ctx context.Context, g *Grant, f progress.Failure) error {
+	if !c.gate.enter() {
+		return closedError(opRelease)
+	}
+	defer c.gate.exit()
+	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, releaseTimeout)
+	defer cancel()
+	err := c.save(ctx, g, &f)
+	if conclusive(err) {
+		return nil
+	}
+	c.log.WarnContext(ctx, "warifu: failed to report a failure", "consumer", g.Consumer, "fence", g.Fence, "error", err)
+	c.releases.enqueue(&pendingCompletion{grant: *g, failure: &f})
+	return err
 }
 
 // FinishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what

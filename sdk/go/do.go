@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 // Handler processes one event. Its context is canceled when the caller's context is
@@ -78,8 +79,13 @@ type Result struct {
 //
 // In observe mode, the handler always runs. See [WithObserve].
 func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...ClaimOption) (Result, error) {
+	return c.doGated(ctx, &e, handler, opts, nil)
+}
+
+// doGated is Do with the consumer loop's gate, which may be nil.
+func (c *Client) doGated(ctx context.Context, e *Event, handler Handler, opts []ClaimOption, gate *progress.Claim) (Result, error) {
 	if c.observer != nil {
-		return c.doObserved(ctx, &e, handler, opts)
+		return c.doObserved(ctx, e, handler, opts)
 	}
 	if !c.gate.enter() {
 		return Result{}, closedError(opDo)
@@ -92,7 +98,9 @@ func (c *Client) Do(ctx context.Context, e Event, handler Handler, opts ...Claim
 	ctx, span := c.startSpan(ctx, opDo, e.Consumer)
 	returned := false
 	defer func() { span.endDo(returned) }()
-	result, err := c.do(ctx, &e, kinds.wrap(handler), newClaimSettings(opts))
+	s := newClaimSettings(opts)
+	s.gate, s.alreadyRan = gate, gate != nil && gate.FailClosed
+	result, err := c.do(ctx, e, kinds.wrap(handler), s)
 	span.recordDo(&result, err)
 	returned = true
 	return result, kinds.replay(err)
@@ -102,6 +110,9 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 	var result Claim
 	if err := c.claimOrRecover(ctx, e, s, &result); err != nil {
 		return Result{}, scopeError(err, false)
+	}
+	if result.progress != nil {
+		s.gate.Found, s.gate.Deferred = *result.progress, result.Decision == InProgress
 	}
 	switch result.Decision {
 	case Granted:
@@ -131,6 +142,9 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 	}
 	renewer.stop()
 	if _, ok := marks.Find[*marks.RetryableError](err); ok {
+		if s.gate != nil { // the loop's save releases the grant, in one write with the schedule
+			return Result{}, scopeError(err, true)
+		}
 		return Result{}, scopeError(errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)
 	}
 	if lost := renewer.lost(); lost != nil {

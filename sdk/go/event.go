@@ -2,6 +2,8 @@ package warifu
 
 import (
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 // Event identifies an event for one consumer.
@@ -249,8 +251,9 @@ type Claim struct {
 	// if there is no record or the record never expires.
 	ExpiresAt time.Time
 
-	doubt  *Doubt // set for InDoubt if the server allows a recovery
-	resent bool   // an earlier try of the claim had an unknown outcome
+	doubt    *Doubt             // set for InDoubt if the server allows a recovery
+	progress *progress.Progress // set for a gated claim if the record has any; with InProgress, the claim was deferred
+	resent   bool               // an earlier try of the claim had an unknown outcome
 }
 
 // Err converts the decision to an error. It returns nil for Granted, for Unprotected

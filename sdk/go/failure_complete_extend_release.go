@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
@@ -67,6 +68,26 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 	}
 	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
 	err := c.requests.release(ctx, g)
+	c.noteRelease(g, err)
+	span.endCall(err)
+	return err
+}
+
+// save reports a failure under a gated grant.
+func (c *Client) save(ctx context.Context, g *Grant, f *progress.Failure) *Error {
+	if err := checkGrant(opRelease, g); err != nil {
+		return err
+	}
+	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
+	err := c.requests.save(ctx, g, f)
+	if f.Release {
+		c.noteRelease(g, err)
+	}
+	span.endCall(err)
+	return err
+}
+
+func (c *Client) noteRelease(g *Grant, err *Error) {
 	if g.active != nil && err == nil {
 		c.local.denied.Drop(g.active.key(), "") // a cached InProgress decision is obsolete once the lease is released
 	}
@@ -76,8 +97,6 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		}
 		c.abandonReleased(g)
 	}
-	span.endCall(err)
-	return err
 }
 
 const releaseTimeout = 5 * time.Second

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/leases"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/internal/resend"
 )
 
@@ -21,8 +22,9 @@ const (
 )
 
 type pendingCompletion struct {
-	grant Grant
-	done  preparedCompletion
+	grant   Grant
+	done    preparedCompletion
+	failure *progress.Failure // makes a pending release a save
 	// The other fields are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
@@ -52,7 +54,7 @@ func (p *pendingCompletion) size() int {
 
 // resender holds the unacknowledged completion of each event's latest grant. It delivers those that
 // it retains: in the background, before a redelivery of the event is claimed, and on Close. The
-// client has a second resender for failed releases, which it retains as empty completions.
+// client has a second resender for failed releases and saves, which it retains as empty completions.
 type resender struct {
 	policy resendPolicy
 	queue  *resend.Queue[leases.Key, *pendingCompletion] // the retained entries
@@ -85,21 +87,22 @@ func (r *resender) track(p *pendingCompletion) {
 
 // enqueue hands a completion to the background rounds.
 func (r *resender) enqueue(p *pendingCompletion) {
-	if !r.retain(&p.grant, p.done) {
+	if !r.retain(*p) {
 		r.drop(p, "too many are pending")
 	}
 }
 
 // retain queues a copy of the completion. It reports whether there was capacity for it.
-func (r *resender) retain(g *Grant, done preparedCompletion) bool {
-	p := &pendingCompletion{grant: *g, done: done, expires: time.Now().Add(pendingAgeMax)}
+func (r *resender) retain(entry pendingCompletion) bool {
+	p := &entry
+	p.expires = time.Now().Add(pendingAgeMax)
 	p.bytes = p.size()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.vacate(p) {
 		return true
 	}
-	if len(done.Body) > resultBytesMax || r.queue.Size()+p.bytes > pendingBytesMax/2 {
+	if len(p.done.Body) > resultBytesMax || r.queue.Size()+p.bytes > pendingBytesMax/2 {
 		p.done.dropBody()
 		p.bytes = p.size()
 	}

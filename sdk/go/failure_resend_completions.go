@@ -60,7 +60,12 @@ func (c *Client) completionPolicy() resendPolicy {
 
 func (c *Client) releasePolicy() resendPolicy {
 	return resendPolicy{
-		send: func(ctx context.Context, p *pendingCompletion) *Error { return c.release(ctx, &p.grant) },
+		send: func(ctx context.Context, p *pendingCompletion) *Error {
+			if p.failure != nil {
+				return c.save(ctx, &p.grant, p.failure)
+			}
+			return c.release(ctx, &p.grant)
+		},
 		logDrop: func(g *Grant, cause string) {
 			c.log.Warn("warifu: a release was not recorded", "consumer", g.Consumer, "fence", g.Fence, "error", cause)
 		},

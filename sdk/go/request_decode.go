@@ -56,6 +56,9 @@ func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt
 			return Claim{}, err
 		}
 		result.Decision, result.Grant = Granted, grant
+		if request.GetGate() != nil {
+			result.progress = readProgress(r.GetProgress())
+		}
 	case warifuv1.Decision_DECISION_DUPLICATE:
 		stored, err := readStored(opClaim, r.GetResult())
 		if err != nil {
@@ -64,6 +67,11 @@ func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt
 		result.Decision, result.Stored = Duplicate, stored
 	case warifuv1.Decision_DECISION_IN_PROGRESS:
 		result.Decision = InProgress
+	case warifuv1.Decision_DECISION_DEFERRED:
+		if request.GetGate() == nil || r.GetProgress() == nil {
+			return Claim{}, invalidResponse(opClaim, "a deferral needs a gate and progress")
+		}
+		result.Decision, result.progress = InProgress, readProgress(r.GetProgress())
 	case warifuv1.Decision_DECISION_MISMATCH:
 		result.Decision = Mismatch
 	case warifuv1.Decision_DECISION_IN_DOUBT:

@@ -21,6 +21,7 @@ type claimItem struct {
 	lease       durationpb.Duration
 	wait        durationpb.Duration
 	window      durationpb.Duration
+	gate        warifuv1.Gate
 	digests     []warifuv1.Digest
 	refs        []*warifuv1.Digest
 	values      []byte // backing array of the digest values
@@ -39,6 +40,10 @@ func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion
 		r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 	}
 	r.RecoverFence, r.Observed, r.HasAlternative = s.recoverFence, s.observed, s.hasAlternative
+	if r.Gate = nil; s.gate != nil {
+		i.gate.CrashesMax, i.gate.Restart = s.gate.CrashesMax, s.gate.Restart
+		r.Gate = &i.gate
+	}
 	if !e.Time.IsZero() {
 		i.time.Seconds, i.time.Nanos = e.Time.Unix(), int32(e.Time.Nanosecond()) //nolint:gosec // below 1e9
 		r.EventTime = &i.time

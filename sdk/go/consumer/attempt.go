@@ -9,6 +9,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 const (
@@ -18,9 +19,8 @@ const (
 	fullIsolation  = 30 * time.Second
 	// A worker counts as recently started until it has run freshRuns × Config.Concurrency handlers, or
 	// received freshDeliveries messages.
-	freshRuns        = 4
-	freshDeliveries  = 10_000
-	crashMemoriesMax = 1024
+	freshRuns       = 4
+	freshDeliveries = 10_000
 )
 
 var errCrashed = errors.New("attempts at this event keep ending without an outcome; its handler probably kills the worker")
@@ -32,13 +32,11 @@ type attempt struct {
 	invocation *invocation // set instead of job when a Batch makes the call
 	message    Message     // a copy, because an abandoned handler may still read it
 	result     Attempt
-	counted    bool   // see delivery.Effect
-	leave      func() // releases the isolation lock
+	claim      delivery.Effect
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
-	mu        sync.Mutex
-	ended     bool
-	admitting admission
+	mu    sync.Mutex
+	ended bool
 
 	// The handler sets these, with update.
 	records        recordStore
@@ -47,15 +45,9 @@ type attempt struct {
 	// anySchemeMatches means that the consumer's policy accepts digests with no scheme in common.
 	anySchemeMatches bool
 	lookupErr        error
-	shared           *carriedCompletion // from another worker's parked copy
-}
-
-// admission is a grant that a Service handler asks about, and what the job has done under it.
-type admission struct {
-	handler       *serviceHandler
-	event         *warifu.Event
-	releaseMarker func() // nil unless the job has claimed the crash marker
-	postponedBy   error  // why the marker or the record of a last try could not be stored
+	// found is the record's progress. It is valid if the claim was deferred, or a run has failed under a gated grant.
+	found           progress.Progress
+	deferred, gated bool
 }
 
 func attemptOf(m *Message) *attempt {
@@ -74,32 +66,65 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 		return
 	}
 	in.At = time.Now()
-	a := &attempt{job: j, message: j.Message, counted: effect.Counted}
+	a := &attempt{job: j, message: j.Message, claim: effect}
 	a.message.attempt = a
 	e := j.event()
-	if !a.handle(ctx, effect.Kind, &e) {
+	if !a.handle(ctx, &e) {
 		return
 	}
 	j.records = a.records
 	result := &a.result
+	if a.gated && !result.Failed && j.unreported != nil { // the lease was lost, or a wrapping handler has dropped the error
+		j.sendReport(ctx)
+	}
 	if j.requalify(ctx, a, result) {
-		in.Kind = delivery.Renamed
+		in.Kind = delivery.Outdated
 		return
 	}
 	in.Kind, in.Delay = classify(&e, result, in.At), retryAfter(result.Err)
+	if a.deferred && in.Kind == delivery.InProgress {
+		j.deferral(&a.found, in)
+		return
+	}
 	in.Applied = result.Result.Applied
 	in.Ran = in.Applied || result.Failed && a.lookupErr == nil
 	in.OutcomeUnknown = a.outcomeUnknown
 	j.noteResult(in, result)
 	if result.Failed {
 		j.finished = nil
+		if in.Gated = a.gated; in.Gated {
+			j.addProgress(&a.found, in)
+		}
 		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)
 	}
 	j.reportRun(in, startTick)
 }
 
+func (j *job) deferral(found *progress.Progress, in *delivery.Input) {
+	if found.Crashes > 0 && j.awaitUnreadCopies(time.Now().Add(-found.Age)) {
+		in.Kind = delivery.Outdated
+		return
+	}
+	in.Kind, in.Delay = delivery.Deferred, found.DueIn
+	j.addProgress(found, in)
+	switch {
+	case found.Crashes > 0:
+		j.cause = errCrashed
+	case j.state.Failures == 0: // the copies get the error of an earlier delivery
+		j.cause = nil
+	}
+}
+
+func (j *job) addProgress(found *progress.Progress, in *delivery.Input) {
+	in.Attempt, in.Crashes, in.Age, in.GivenUp = found.Attempt, found.Crashes, found.Age, found.GivenUp
+	in.Schedule = delivery.DecodeSchedule(found.Note, time.Now(), j.rules.RetryPeriod)
+}
+
 func (j *job) noteResult(in *delivery.Input, a *Attempt) {
-	j.setCause(in, a.Err)
+	// A look at the record before the run is due must not replace the error for which the message waits.
+	if looked := in.Kind == delivery.InProgress || in.Kind == delivery.Undecided; !looked || !j.state.Schedule.Next.After(time.Now()) {
+		j.setCause(in, a.Err)
+	}
 	j.stats.count(a)
 	if in.Ran {
 		j.handlerRuns.Add(1)
@@ -138,23 +163,29 @@ func (j *job) acquireHandler() bool {
 }
 
 // handle takes the isolation locks, and calls the handler unless the job must give up. It frees the slot.
-func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warifu.Event) (called bool) {
+func (a *attempt) handle(ctx context.Context, e *warifu.Event) (called bool) {
 	j := a.job
 	defer func() { <-j.handlers }()
-	if kind == delivery.ClaimLastTry { // another handler's crash would dead-letter the message
-		defer j.lastTry.enterAlone(j.stopping, max(fullIsolation, j.cfg.StallTimeout))()
-	} else {
-		defer j.lastTry.enter(j.stopping)()
-	}
 	var settling time.Duration
-	if kind == delivery.Claim {
-		a.leave = j.isolation.enter(j.stopping)
-	} else {
-		a.leave = j.isolation.enterAlone(j.stopping, fullIsolation)
-		settling = time.Until(*cmp.Or(j.settledAt.Load(), &time.Time{}))
+	switch a.claim.Isolation {
+	case delivery.Shared:
+		defer j.lastTry.enter(j.stopping)()
+		defer j.isolation.enter(j.stopping)()
+	case delivery.Briefly: // a crash can interrupt many events, so each waits only briefly for its turn
+		defer j.lastTry.enter(j.stopping)()
+		turn, cancel := context.WithTimeout(j.stopping, 2*briefIsolation)
+		defer cancel()
+		defer j.isolation.enterAlone(turn, briefIsolation)()
+	case delivery.Alone:
+		defer j.lastTry.enter(j.stopping)()
+		defer j.isolation.enterAlone(j.stopping, fullIsolation)()
+		settling = j.untilSettled()
+	case delivery.LastTry: // another handler's crash would dead-letter the message
+		defer j.lastTry.enterAlone(j.stopping, max(fullIsolation, j.cfg.StallTimeout))()
+		defer j.isolation.enterAlone(j.stopping, fullIsolation)()
+		settling = j.untilSettled()
 	}
-	j.attempt = a
-	defer a.end()
+	defer a.update(func() { a.ended = true })
 	if j.wait(j.stopping.Done(), settling, nil) == delivery.Interrupted {
 		return false
 	}
@@ -162,12 +193,8 @@ func (a *attempt) handle(ctx context.Context, kind delivery.EffectKind, e *warif
 	return true
 }
 
-func (a *attempt) end() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.ended = true
-	a.job.attempt = nil
-	a.leave()
+func (l *loop) untilSettled() time.Duration {
+	return time.Until(*cmp.Or(l.settledAt.Load(), &time.Time{}))
 }
 
 // update makes a handler's change to the attempt or its job, unless the attempt has ended.
@@ -177,32 +204,4 @@ func (a *attempt) update(change func()) {
 	if !a.ended {
 		change()
 	}
-}
-
-// admit asks the delivery what to do with a grant, or with an inbox's count.
-func (a *attempt) admit(ctx context.Context, of admission, in *delivery.Input) (delivery.Effect, admission) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.job == nil || a.ended { // a grant describes only the attempt before it
-		return delivery.Effect{Kind: delivery.Run, Lapsed: a.ended && in.Attempt > 2}, of
-	}
-	a.admitting = of
-	effect := a.job.drive(ctx, in)
-	return effect, a.admitting
-}
-
-func (a *attempt) admitGrant(ctx context.Context, of admission, g *warifu.Grant) (delivery.Effect, admission) {
-	in := delivery.Input{Kind: delivery.Granted, Attempt: g.Attempt, Lapsed: g.Takeover == warifu.LeaseLapsed}
-	if g.Unprotected {
-		in = delivery.Input{Kind: delivery.Unprotected}
-	}
-	return a.admit(ctx, of, &in)
-}
-
-func (a *attempt) isolate(ctx context.Context) delivery.InputKind {
-	ctx, cancel := context.WithTimeout(ctx, 2*briefIsolation)
-	defer cancel()
-	a.leave()
-	a.leave = a.job.isolation.enterAlone(ctx, briefIsolation)
-	return delivery.Isolated
 }

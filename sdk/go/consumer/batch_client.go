@@ -26,9 +26,6 @@ const (
 
 // do is client.Do with a lease that ends with the invocation. On a nil invocation it changes nothing.
 func (v *invocation) do(ctx context.Context, client *warifu.Client, e warifu.Event, handler warifu.Handler, opts ...warifu.ClaimOption) (warifu.Result, error) {
-	if v == nil {
-		return client.Do(ctx, e, handler, opts...)
-	}
 	policy, _ := client.Policy(ctx, e.Consumer) // the claim reports an outage or a denial
 	claimed := v.awaitFirstClaim(client)
 	defer claimed()

@@ -95,9 +95,6 @@ func (h *serviceHandler) sendCarried(ctx context.Context, e *warifu.Event, c *ca
 		bare := carriedCompletion{done: warifu.Completion{Outcome: c.done.Outcome}, omitted: true}
 		err = h.client.Complete(ctx, g, bare.completion())
 	}
-	if call, ok := errors.AsType[*warifu.Error](err); ok && errors.Is(err, warifu.ErrStale) && call.State == warifu.StateInProgress {
-		h.shareCompletion(ctx, *e, c)
-	}
 	if errors.Is(err, warifu.ErrStale) || errors.Is(err, warifu.ErrResultConflict) || errors.Is(err, warifu.ErrInvalid) {
 		return nil
 	}
@@ -129,7 +126,7 @@ func (a *attempt) carried(e *warifu.Event) (found *carriedCompletion) {
 			if other != nil && !slices.EqualFunc(other.digests, j.identity.Digests, sameDigest) {
 				other = nil
 			}
-			if c := cmp.Or(j.carried, a.shared, other); c.isOf(e) {
+			if c := cmp.Or(j.carried, other); c.isOf(e) {
 				found = c
 			}
 		})

@@ -39,6 +39,9 @@ func (j *job) read(in *delivery.Input) {
 	j.setCause(in, err)
 	j.reuse, j.lineage = reuseOf(&j.identity), j.readLineage()
 	j.readCompletion()
+	if j.Parked {
+		j.unreported = decodeReport(j.parkedHeader(), new(j.parkedSchedule()))
+	}
 	// A parked copy would carry an uncertain event ID in a header, and later deliveries would trust it.
 	in.Copyable = !j.DeadLetters && !j.Message.needsRecord && !errors.Is(unusable, errIdentityLost)
 	in.Ordered, in.Schedule = j.OrderKey != "", j.earlierSchedule()

@@ -109,7 +109,6 @@ type loop struct {
 	// have outlasted their own isolation.
 	lastTry     *isolationLock
 	gate        readGate
-	crashes     boundedMap[string, delivery.CrashMemory]
 	settledAt   atomic.Pointer[time.Time] // when the broker will have stored the last move of a crashing message
 	counting    sync.Map                  // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
@@ -118,14 +117,14 @@ type loop struct {
 	rules       delivery.Policy
 	replay      *replay                                // nil in Run
 	lineages    boundedMap[lineageKey, *sharedLineage] // of the parked messages that the worker has seen
-	// schedules keeps those of messages that the broker took back. RabbitMQ does that after half an hour,
+	// schedules keeps those that no record has, of messages that the broker took back. RabbitMQ does that after half an hour,
 	// so the period of a message that waits in place would otherwise never end.
 	schedules   boundedMap[string, delivery.Schedule]
 	completions boundedMap[string, *carriedCompletion] // of the parked copies that the worker holds
 	// parkedReadAt is when the parking subscription has had time to deliver such copies.
 	parkedReadAt time.Time
-	parkedRead   atomic.Bool // a job has waited for them
-	afterOutage  bool        // the loop could not start at once
+	parkedRead   atomic.Pointer[time.Time] // when a job has last waited for them
+	afterOutage  bool                      // the loop could not start at once
 	standby      atomic.Bool
 
 	completionDeadline, brokerDeadline *shutdown.Deadline

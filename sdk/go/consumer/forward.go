@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/url"
 	"strconv"
 	"strings"
 	"unicode"
@@ -73,7 +75,7 @@ func (j *job) copyCause() error {
 	switch j.state.Copy.Purpose {
 	case delivery.ForDeliveryLimit:
 		return errDeliveryLimit
-	case delivery.ForRestart:
+	case delivery.ForReport:
 		return errStopped
 	case delivery.ForCompletion:
 		return errUnrecorded
@@ -116,11 +118,21 @@ func (j *job) allCopyHeaders() map[string]string {
 	case c.Due != 0:
 		headers[HeaderRetryAt] = strconv.FormatInt(int64(c.Due), 10)
 		completion := cmp.Or(j.finished, j.carried).encode(c.Headers == delivery.AllHeaders)
-		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + completion + dueField + headers[HeaderRetryAt]
+		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + completion + j.unreported.encode()
+		headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
 	case errors.Is(cause, errIdentityLost):
 		headers[HeaderIdentity] = lostIdentity
+	case j.state.Attempt > 0:
+		headers[HeaderIdentity] += fmt.Sprintf("&attempt=%d", j.state.Attempt)
 	}
 	return headers
+}
+
+// deadAttempt returns the event's latest grant as a dead letter's identity header has it, or 0.
+func deadAttempt(header string) uint32 {
+	fields, _ := url.ParseQuery(header) // identity.Decode reports an invalid header
+	attempt, _ := strconv.ParseUint(fields.Get("attempt"), 10, 32)
+	return uint32(attempt)
 }
 
 // lostIdentity is unparsable on purpose: with no header, a dead-letter replay would take the copy's ID for the event ID.

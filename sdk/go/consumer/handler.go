@@ -1,24 +1,18 @@
 package consumer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync/atomic"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/inbox"
-	"github.com/warifu/warifu/sdk/go/internal/attempts"
-	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/hooks"
-	"github.com/warifu/warifu/sdk/go/shared/shutdown"
-	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-var finishLate = hooks.Of(&warifu.Client{}).FinishLate
+var clientHooks = hooks.Of(&warifu.Client{})
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it. A handler
 // that wraps a Service handler must forward its method Observing() bool, or observe mode still
@@ -110,22 +104,32 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
-	if carried := a.carried(&e); carried != nil {
+	gate, carried := a.gate(), a.carried(&e)
+	if carried != nil {
 		if err := h.sendCarried(ctx, &e, carried); err != nil {
 			return Attempt{Err: err}
 		}
 	}
+	if gate != nil && (carried != nil || h.finished.find(&e) != nil) {
+		gate = nil // the grant only stores that completion
+	}
+	unreported := a.resendReport(ctx, h)
 	var run grantedRun
-	result, err := a.invocation.do(ctx, h.client, e, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-		return h.handleGrant(ctx, a, &e, m, &g, &run)
-	}, h.claimOptions(a, m)...)
+	result, err := h.do(ctx, a, &e, m, gate, &run)
 	h.finished.update(&e, &run.grant, &result)
 	a.noteFinished(&e, result.Accepted, &h.finished)
 	failed := run.ran && !result.Applied
 	a.update(func() { a.outcomeUnknown = failed && !warifu.IsRetryable(err) })
 	switch {
-	case run.postponedBy != nil:
-		return Attempt{Err: run.postponedBy}
+	case gate == nil:
+	case gate.Deferred && unreported != nil:
+		return Attempt{Err: unreported}
+	case gate.Deferred:
+		a.noteDeferral(&gate.Found)
+	case failed && !run.grant.Unprotected:
+		a.noteFailure(ctx, h, &run.grant, &gate.Found, warifu.IsRetryable(err))
+	}
+	switch {
 	case isUnavailable(a.lookupErr):
 		return Attempt{Err: a.lookupErr, Failed: true}
 	case failed && errors.Is(run.cancelled, marks.ErrHoldMax):
@@ -137,11 +141,25 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	return Attempt{Result: result, Err: err, Failed: failed}
 }
 
+func (h *serviceHandler) do(ctx context.Context, a *attempt, e *warifu.Event, m *Message, gate *progress.Claim, run *grantedRun) (warifu.Result, error) {
+	granted := func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+		return h.handleGrant(ctx, a, e, m, &g, run)
+	}
+	if a.invocation != nil {
+		return a.invocation.do(ctx, h.client, *e, granted, h.claimOptions(a, m)...)
+	}
+	return clientHooks.DoGated(h.client, ctx, e, granted, h.claimOptions(a, m), gate)
+}
+
+func (h *serviceHandler) save(ctx context.Context, g *warifu.Grant, f *progress.Failure) error {
+	return clientHooks.Save(h.client, ctx, g, *f)
+}
+
 // grantedRun is what happened under a grant.
 type grantedRun struct {
-	grant                  warifu.Grant // zero if an earlier run's completion was stored
-	ran                    bool
-	cancelled, postponedBy error
+	grant     warifu.Grant // zero if an earlier run's completion was stored
+	ran       bool
+	cancelled error
 }
 
 func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant, run *grantedRun) (warifu.Completion, error) {
@@ -152,29 +170,10 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 		// redelivery would pass this check as attempt 2.
 		return warifu.Completion{}, errIdentityLost
 	}
-	if g.Takeover == warifu.LeaseLapsed {
-		a.awaitCarried(ctx, h, *e)
-	}
 	if done, ok := h.earlierCompletion(a, e, g); ok {
 		return done, nil
 	}
 	run.grant = *g
-	effect, admitted := a.admitGrant(ctx, admission{handler: h, event: e}, g)
-	if admitted.releaseMarker != nil {
-		defer admitted.releaseMarker()
-	}
-	if effect.Kind == delivery.Postpone {
-		run.postponedBy = cmp.Or(admitted.postponedBy, warifu.ErrInProgress)
-	}
-	if effect.Kind != delivery.Run {
-		return warifu.Completion{}, warifu.Retryable(errCrashed)
-	}
-	if effect.Lapsed {
-		g.Takeover = warifu.LeaseLapsed
-	}
-	if done, ok := h.earlierCompletion(a, e, g); ok { // the earlier run may have ended while this one waited for isolation
-		return done, nil
-	}
 	defer func() { run.ran, run.cancelled = true, context.Cause(ctx) }()
 	return h.run(ctx, a, e, m, g)
 }
@@ -196,100 +195,10 @@ func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m
 		}
 		return done, err
 	}, func(done warifu.Completion, err error) {
-		if err := finishLate(h.client, ctx, g, done, err, h.opts); err != nil {
+		if err := clientHooks.FinishLate(h.client, ctx, g, done, err, h.opts); err != nil {
 			a.job.log().ErrorContext(ctx, "warifu: an abandoned handler finished, and its effect may repeat", "error", err)
 		}
 	})
-}
-
-// Inbox returns a handler that deduplicates with [inbox.Run]. It commits fn's writes and
-// the event's record in one transaction. Any error rolls the transaction back, so fn needs no
-// warifu.Retryable.
-func Inbox[T any](in *inbox.Inbox, db sqltx.DB[T], fn func(ctx context.Context, m *Message, tx T) (warifu.Completion, error)) Handler {
-	if in == nil || fn == nil {
-		return nil // New rejects a nil Handler
-	}
-	return &inboxHandler[T]{in, db, fn}
-}
-
-type inboxHandler[T any] struct {
-	inbox *inbox.Inbox
-	db    sqltx.DB[T]
-	fn    func(context.Context, *Message, T) (warifu.Completion, error)
-}
-
-func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Policy, error) {
-	tx, err := h.db.Begin(ctx)
-	if err != nil {
-		return warifu.Policy{}, fmt.Errorf("connect to the inbox database: %w", err)
-	}
-	cfg := h.inbox.Config()
-	// An inbox has no redelivery window. Report its retention as the window, because Consumer.Check
-	// validates Config.ParkDelay against that field.
-	return warifu.Policy{Consumer: name, Window: cfg.Retention, Retention: cfg.Retention}, tx.Rollback(ctx)
-}
-
-func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
-	a := attemptOf(m)
-	a.update(func() { a.records, a.rolledBack = h, true })
-	if err := a.checkReuse(ctx, e, h.exists); err != nil {
-		return Attempt{Err: err}
-	}
-	if !a.counted {
-		return h.run(ctx, a, &e, m)
-	}
-	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
-		return Attempt{Err: warifu.ErrInProgress} // otherwise the attempt that is still running would look like a crash
-	}
-	defer a.job.counting.Delete(e.ID)
-	// Add 1 to the event's count of unfinished attempts now, and subtract it afterwards. A crash
-	// skips the subtraction, so the next delivery can tell. The count needs its own transaction,
-	// because a crash rolls back the handler's.
-	count, err := h.addAttempts(ctx, &e, 1)
-	if err != nil {
-		return h.run(ctx, a, &e, m) // run reports the error if the database is down
-	}
-	result := Attempt{Err: errCrashed}
-	effect, _ := a.admit(ctx, admission{}, &delivery.Input{Kind: delivery.Counted, Unfinished: count - 1})
-	if effect.Kind == delivery.Run {
-		result = h.run(ctx, a, &e, m)
-	}
-	// Normally, subtract only this attempt. Subtract the earlier crashes too once they no longer
-	// matter: the handler returned an error instead of crashing, the event was accepted, or the
-	// message is about to be dead-lettered for those crashes.
-	finished := 1
-	if result.Failed || result.Result.Accepted || effect.Kind == delivery.Reject {
-		finished = count
-	}
-	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
-	defer cancel()
-	_, _ = h.addAttempts(ctx, &e, -finished) // after an error, the leftover count expires with the retention
-	return result
-}
-
-func (h *inboxHandler[T]) addAttempts(ctx context.Context, e *warifu.Event, delta int) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
-	defer cancel()
-	return attempts.Add(ctx, h.inbox, h.db, e.Consumer, e.ID, delta)
-}
-
-func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byte) (warifu.Result, error) {
-	return inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{Body: body}, nil })
-}
-
-func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
-	var ran atomic.Bool
-	result, err := supervise(ctx, a, func(ctx context.Context, started func()) (warifu.Result, error) {
-		return inbox.Run(ctx, h.inbox, h.db, *e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
-			ran.Store(true)
-			defer recoverTo(&err)
-			started()
-			return h.fn(ctx, m, tx)
-		})
-	}, nil)
-	// A failed commit counts as a handler failure. Otherwise a violation of a deferred constraint
-	// would be retried forever.
-	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}
 }
 
 func recoverTo(err *error) {

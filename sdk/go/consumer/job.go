@@ -34,7 +34,6 @@ type job struct {
 	trail     outage.Trail
 	readyTick int64 // when the message became ready to run; 0 after its first attempt
 
-	attempt  *attempt    // while one is in progress
 	records  recordStore // nil until a Service or Inbox handler has been called
 	cause    error       // of the latest failure
 	oversize error       // why the latest copy did not fit
@@ -42,6 +41,7 @@ type job struct {
 	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
 	// carried has arrived with the message, and finished comes from a run on this worker.
 	carried, finished *carriedCompletion
+	unreported        *failureReport // nil unless the record lacks a failure
 
 	// These are atomic because the watchdog goroutine, which reports stuck jobs, reads them.
 	eventID      atomic.Pointer[string]    // nil until the message is identified
@@ -57,7 +57,7 @@ func (j *job) run(work context.Context) {
 	if j.reopenGate != nil {
 		defer j.reopenGate()
 	}
-	settled := j.drive(j.Message.traced(work), &delivery.Input{}).Kind == delivery.Acknowledge
+	settled := j.drive(j.Message.traced(work)) == delivery.Acknowledge
 	j.unlockLineage()
 	j.forgetCompletion()
 	if !settled && j.stopping.Err() != nil {
@@ -75,10 +75,9 @@ func (j *job) run(work context.Context) {
 	}
 }
 
-// drive steps the delivery until an effect is the caller's to perform: the end of the delivery or,
-// within an attempt, what to do with its grant.
-func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
-	for {
+// drive steps the delivery to its last effect, which it returns.
+func (j *job) drive(ctx context.Context) delivery.EffectKind {
+	for in := (&delivery.Input{Kind: delivery.Arrived}); ; {
 		effect := j.step(ctx, in)
 		*in = delivery.Input{}
 		switch effect.Kind {
@@ -94,22 +93,14 @@ func (j *job) drive(ctx context.Context, in *delivery.Input) delivery.Effect {
 			in.Kind = j.wait(j.aborted, effect.Delay, nil)
 		case delivery.AwaitProbe:
 			in.Kind = j.awaitProbe()
-		case delivery.Claim, delivery.ClaimAlone, delivery.ClaimLastTry:
+		case delivery.Claim:
 			j.claim(ctx, effect, in)
-		case delivery.Isolate:
-			in.Kind = j.attempt.isolate(ctx)
-		case delivery.ClaimMarker:
-			in.Kind = j.attempt.claimMarker(ctx)
-		case delivery.ReadRecord, delivery.WriteRecord:
-			j.exchangeCrashRecord(ctx, effect, in)
-		case delivery.RecordProgress:
-			j.recordProgress(ctx, effect, in)
-		case delivery.SaveSchedule, delivery.ReadSchedule:
-			j.exchangeSchedule(ctx, effect, in)
+		case delivery.Save:
+			in.Kind = j.save(ctx, effect.GiveUp)
 		case delivery.Park, delivery.DeadLetter, delivery.PutBack:
 			j.publish(ctx, effect.Kind, in)
-		default:
-			return effect
+		case delivery.Acknowledge, delivery.Requeue:
+			return effect.Kind
 		}
 	}
 }
@@ -124,19 +115,19 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Outage = j.trail.InPause || j.detector.pause.Load() != nil // the pause may have ended just now
 	in.Crowded = j.cause != nil && j.window.crowded(j)
 	in.Fresh = j.handlerRuns.Load() < int64(freshRuns*j.cfg.Concurrency) && j.stats.received.Load() < freshDeliveries
-	in.Memory, _ = j.crashes.get(j.identity.ID)
+	in.Unreported = j.unreported != nil
 
 	var effects delivery.Effects
 	j.state, effects = delivery.Step(&j.rules, &j.state, in)
 	for s := delivery.Signal(1); s <= effects.Signals; s <<= 1 {
 		if effects.Signals&s != 0 {
-			j.signal(ctx, s, &effects)
+			j.signal(ctx, s)
 		}
 	}
 	return effects.Next
 }
 
-func (j *job) signal(ctx context.Context, s delivery.Signal, effects *delivery.Effects) {
+func (j *job) signal(ctx context.Context, s delivery.Signal) {
 	switch s {
 	case delivery.PauseFetching, delivery.ResumeFetching:
 		j.setPaused(s == delivery.PauseFetching)
@@ -144,18 +135,14 @@ func (j *job) signal(ctx context.Context, s delivery.Signal, effects *delivery.E
 		j.window.allowProbe()
 	case delivery.Yield:
 		j.window.yield(j)
-	case delivery.Remember:
-		j.crashes.put(j.identity.ID, effects.Memory, crashMemoriesMax)
 	case delivery.DelayIsolation:
 		j.settledAt.Store(new(time.Now().Add(delivery.SettleTime)))
-	case delivery.Forget:
-		j.crashes.take(j.identity.ID)
 	case delivery.KeepSchedule:
 		j.schedules.put(j.eventName(), j.state.Schedule, waitingMax)
 	case delivery.StopWorker:
 		j.stop(j.cause)
 	default:
-		j.logSignal(ctx, s, effects.Next.Delay)
+		j.logSignal(ctx, s)
 	}
 }
 
@@ -190,14 +177,18 @@ func (j *job) awaitTurn(limit time.Duration, in *delivery.Input) {
 
 // earlierSchedule returns the schedule of the delivery that this one replaces.
 func (j *job) earlierSchedule() delivery.Schedule {
-	if j.rules.RetryPeriod == 0 || !j.state.Schedule.Next.IsZero() {
+	if !j.state.Schedule.Next.IsZero() {
 		return delivery.Schedule{}
 	}
 	schedule, kept := j.schedules.take(j.eventName())
 	if !kept && j.Parked {
-		return delivery.DecodeSchedule(j.parkedHeader(), time.Now(), j.rules.RetryPeriod)
+		return j.parkedSchedule()
 	}
 	return schedule
+}
+
+func (j *job) parkedSchedule() delivery.Schedule {
+	return delivery.DecodeSchedule(j.parkedHeader(), time.Now(), j.rules.RetryPeriod)
 }
 
 func (j *job) waitFor(effect delivery.Effect) delivery.InputKind {

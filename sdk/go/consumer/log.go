@@ -19,7 +19,7 @@ func (j *job) log() *slog.Logger {
 	return j.cfg.Logger.With(attrs...)
 }
 
-func (j *job) logSignal(ctx context.Context, s delivery.Signal, wait time.Duration) {
+func (j *job) logSignal(ctx context.Context, s delivery.Signal) {
 	switch log := j.log(); s {
 	case delivery.LogFailure, delivery.LogExcusedFailure:
 		log.WarnContext(ctx, "warifu: handler failed", "attempt", max(j.state.Failures, j.state.Schedule.Failures), "counted", s == delivery.LogFailure, "error", j.cause)
@@ -33,7 +33,7 @@ func (j *job) logSignal(ctx context.Context, s delivery.Signal, wait time.Durati
 		log.WarnContext(ctx, "warifu: message runs alone, because earlier attempts ended without an outcome")
 	case delivery.LogAwaitsLastTry:
 		log.WarnContext(ctx, "warifu: message waits for its last try, because it is too large to park",
-			"wait", wait.Round(time.Second), "fix", "raise the parking destination's size limit")
+			"wait", time.Until(j.state.Schedule.Next).Round(time.Second), "fix", "raise the parking destination's size limit")
 	case delivery.LogAwaitsRestoreMark:
 		log.WarnContext(ctx, "warifu: message waits until the restore mark is settled", "error", j.cause)
 	case delivery.LogHeadersDropped:

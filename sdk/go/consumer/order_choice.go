@@ -74,7 +74,7 @@ func (j *job) refuseOrderKey() error {
 	}
 	j.recordKeyed.Do(func() {
 		if store, e := j.cfg.keyedRecord(&j.settings); store != nil {
-			_, _, _ = exchange(j.stopping, store, e, []byte{1}) // after an error, the next worker tries again
+			_, _ = recordOnce(j.stopping, store, e, []byte{1}) // after an error, the next worker tries again
 		}
 	})
 	return orderChoiceError(j.settings.Order)

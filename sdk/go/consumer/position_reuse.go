@@ -12,8 +12,6 @@ import (
 	"strings"
 
 	warifu "github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/inbox"
-	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/identity"
 )
 
@@ -165,8 +163,8 @@ func (j *job) agreeOnEntry(ctx context.Context) (warifu.Digest, error) {
 	entry, unstamped := j.reuse.entry, entryDigest(j.identity.ID, "", j.Message.Body)
 	record := j.event()
 	record.ID, record.Digests = reuseRecordID(unstamped.Value), []warifu.Digest{unstamped}
-	kind, first, err := exchange(ctx, j.records, record, entry.Value)
-	if kind == delivery.Errored {
+	first, err := recordOnce(ctx, j.records, record, entry.Value)
+	if err != nil && !isRefused(err) {
 		return entry, err
 	}
 	if len(first.Body) == len(entry.Value) && (bytes.Equal(entry.Value, unstamped.Value) || bytes.Equal(first.Body, unstamped.Value)) {
@@ -201,14 +199,4 @@ func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event)
 		return false, nil
 	}
 	return false, err
-}
-
-var errNoRecord = errors.New("the event has no record")
-
-func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
-	_, err := inbox.Run(ctx, h.inbox, h.db, e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{}, errNoRecord })
-	if errors.Is(err, errNoRecord) {
-		return false, nil
-	}
-	return err == nil, err
 }

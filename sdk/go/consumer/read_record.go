@@ -92,7 +92,7 @@ func (j *job) recordRead(work context.Context, n uint8) {
 	ctx, cancel := j.completionDeadline.Detach(work, bookkeepingTimeout)
 	defer cancel()
 	store, e := j.readRecord(n)
-	if _, _, err := exchange(ctx, store, e, []byte{1}); err != nil {
+	if _, err := recordOnce(ctx, store, e, []byte{1}); err != nil {
 		j.gate.unrecordedUntil = time.Now().Add(fullIsolation) // or else each message would wait for a timeout in turn
 		j.log().WarnContext(ctx, "warifu: a read was not recorded", "error", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/shared/backoff"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // The active worker is the one that holds the lease of a bookkeeping event.
@@ -41,7 +42,9 @@ func (l *loop) awaitLease(ctx context.Context) (activeTerm, error) {
 	case isMisconfigured(err):
 		return activeTerm{}, ConfigError("claim the lease of SingleActive: %w", err)
 	case c.Decision == warifu.Unprotected:
-		releaseMarker(ctx, client, &c.Grant)
+		call, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
+		defer cancel()
+		_ = client.Release(call, c.Grant) // at worst, an operator gets a finding about the lease
 		return activeTerm{}, fmt.Errorf("claim the lease: %w", warifu.ErrUnavailable)
 	case c.Decision == warifu.Duplicate:
 		return activeTerm{}, fmt.Errorf("an operator has completed the lease; run: %s", l.cfg.claimsCommand("forget", l.leaseID()))

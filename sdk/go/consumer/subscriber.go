@@ -148,10 +148,10 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	if s.Parked || s.DeadLetters {
 		m.Topic = cmp.Or(m.Header(HeaderTopic), s.settings.Topic)
 		arrival.CrashCopy = m.Header(HeaderReason) == string(ReasonCrashed)
-		arrival.DoubtCopy = m.Header(HeaderReason) == string(ReasonInDoubt)
 	}
 	if s.DeadLetters {
 		arrival.Origin, arrival.Unselected = delivery.DeadLetters, !s.replay.selects(m)
+		arrival.Headerless, arrival.DeadAttempt = m.Header(HeaderIdentity) == "", deadAttempt(m.Header(HeaderIdentity))
 	}
 	if s.Parked {
 		arrival.Origin, arrival.UnreadCopy = delivery.Parking, m.Header(HeaderUnread) != ""

@@ -4,26 +4,15 @@ package consumer
 
 import (
 	"context"
+	"math"
 
-	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
-// These names are for the tests in sdk/gotests.
-var (
-	ClaimMarker = claimMarker
-	IsRefused   = isRefused
-)
-
-// WriteCrashRecord stores a crash record as the loop does.
-func WriteCrashRecord(ctx context.Context, client *warifu.Client, e warifu.Event, body []byte) error {
-	_, err := (&serviceHandler{client: client}).record(ctx, e, body)
-	return err
-}
-
-// AddAttempt changes the count of attempts that the loop keeps in an inbox.
-func AddAttempt[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, delta int) (int, error) {
-	return attempts.Add(ctx, in, db, consumer, id, delta)
+// CrashInInbox leaves the side row as an attempt that has killed its worker does. It is for the tests in sdk/gotests.
+func CrashInInbox[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string) error {
+	return attempts.Row[T]{Inbox: in, DB: db, Consumer: consumer, EventID: id}.Begin(ctx, &progress.Claim{CrashesMax: math.MaxUint32})
 }

@@ -1,40 +1,30 @@
 package delivery
 
 // refusals has the dead letter's reason for each input that no retry can change.
-var refusals = map[InputKind]string{NoID: "NO_ID", Invalid: "INVALID", Mismatch: "MISMATCH", TooOld: "TOO_OLD", Permanent: handlerFailed}
-
-func (m *machine) duringAttempt() {
-	switch m.in.Kind {
-	case Granted, Unprotected, Counted:
-		m.assessGrant()
-		m.admit()
-	case Isolated, Found, Absent, Refused, Errored:
-		m.addEvidence()
-		m.admit()
-	case Renamed:
-		m.claim()
-	default:
-		m.afterAttempt()
-	}
-}
+var refusals = map[InputKind]string{NoID: "NO_ID", Invalid: "INVALID", Mismatch: "MISMATCH", TooOld: "TOO_OLD"}
 
 func (m *machine) afterAttempt() {
 	m.noteRun()
-	declined := m.Phase == Declining
-	m.crashes.alone = declined && m.evidence.next != Wait || m.evidence.incomplete
-	if m.in.Kind != Undecided || declined {
+	kind := m.in.Kind
+	if kind != Undecided {
 		m.resumeFetching()
 	}
-	switch kind := m.in.Kind; {
-	case kind == Interrupted:
-		m.giveUp()
-	case declined:
-		m.afterDecline()
+	unanswered := kind == InProgress || kind == Undecided
+	switch {
 	case kind == Accepted:
 		m.finish(Acknowledge)
-	case kind == Failed, kind == Unavailable:
+	case kind == Interrupted:
+		m.giveUp()
+	case kind == Outdated:
+		m.claim()
+	case kind == Deferred:
+		m.afterDeferral()
+	case kind == Failed, kind == Unavailable, kind == Permanent:
 		m.fail()
-	case kind == InProgress:
+	case unanswered && m.early() && m.Schedule.OnRecord && !m.in.Ran:
+		m.resumeFetching()
+		m.awaitSchedule()
+	case kind == InProgress, kind == Undecided && m.mustFailClosed():
 		m.poll()
 	case kind == InDoubt:
 		m.Schedule = Schedule{} // an operator's retry starts a new period
@@ -56,9 +46,7 @@ func (m *machine) noteRun() {
 	if m.in.Ran {
 		m.Ran = true
 		m.completion = none
-	}
-	if m.in.Ran && m.crashes.level > NoCrash {
-		m.signal(Forget)
+		m.crashes, m.lastTry = 0, false
 	}
 	switch {
 	case m.in.Applied:

@@ -28,53 +28,45 @@ type backoffState struct {
 	failing  bool // this event's claims fail although others succeed
 }
 
-func (m *machine) claim() {
-	m.evidence = evidence{}
+func (m *machine) claim() { m.claimThrough(Gate{}) }
+
+func (m *machine) claimThrough(gate Gate) {
 	switch {
 	case m.in.Superseded && m.completion != unrecorded && !m.in.Finished:
 		m.finish(Acknowledge)
+		return
 	case m.in.Stopping, m.in.Revoked:
 		m.giveUp()
-	default:
-		m.await(Claiming, Effect{Kind: m.claimKind(), Counted: m.mayHaveCrashed()})
+		return
 	}
-}
-
-func (m *machine) claimKind() EffectKind {
-	switch {
-	case m.crashes.alone && m.lastTry():
-		return ClaimLastTry
-	case m.crashes.alone:
-		return ClaimAlone
+	claim := Effect{Kind: Claim, Gate: gate, Isolation: m.isolation(gate), FailClosed: m.mustFailClosed(), Counted: m.mayHaveProgress()}
+	if claim.Isolation >= Alone {
+		m.signal(LogRunsAlone)
 	}
-	return Claim
+	m.claimed = true
+	m.await(Claiming, claim)
 }
 
-// mayHaveCrashed reports whether an earlier delivery may have crashed a worker. Some brokers do not count deliveries.
-func (m *machine) mayHaveCrashed() bool {
-	redelivered := m.Origin == Parking || m.Count > 1 || m.Count == 0 && m.in.Fresh
-	return !m.Ran && (m.crashes.alone || redelivered)
+// early reports whether the next run is not due. Only a record's gate can then keep a claim from running it.
+func (m *machine) early() bool { return m.Schedule.Next.After(m.in.Now) }
+
+func (m *machine) mustFailClosed() bool {
+	return m.early() && m.Schedule.OnRecord || m.crashes > 1 || m.lastTry
 }
 
+// mayHaveProgress reports whether the event may have failed or crashed before. Some brokers do not count deliveries.
+func (m *machine) mayHaveProgress() bool {
+	redelivered := m.Origin != Source || m.Count > 1 || m.Count == 0 && m.in.Fresh
+	return redelivered || m.Ran || m.Attempt > 0 || m.crashes > 0
+}
+
+// poll waits for another attempt, or for Warifu while other messages may run unprotected.
 func (m *machine) poll() {
 	if m.backoff.waits >= yieldAfterPolls {
 		m.signal(Yield)
 	}
-	delay := backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random)
-	if m.pollUsesPeriod() {
-		m.Schedule = m.Schedule.yielded(m.in.At, m.in.Now.Add(delay))
-	}
-	m.wait(Backoff, delay)
+	m.wait(Backoff, backoff.EqualJitter(PollDelayMin, pollDelayMax, int(m.backoff.waits), m.in.Random))
 	m.backoff.waits++
-}
-
-// pollUsesPeriod reports whether the wait for another attempt counts towards the retry period. If it never
-// did, duplicates of a slow message would multiply the period. After a costly run, the message may be
-// waiting for that run's own lease.
-func (m *machine) pollUsesPeriod() bool {
-	postponed := m.evidence.grant != Arrived
-	inOutage := postponed || m.in.Outage || m.failure.excused
-	return !m.Schedule.Since.IsZero() && m.Schedule.Costly == 0 && !inOutage
 }
 
 // pause waits after a failed claim, or for an unavailable function. It assumes an outage and stops fetching,

@@ -27,7 +27,7 @@ const (
 	ForRetry
 	ForRoom // too many messages wait for the end of an outage
 	ForLastTry
-	ForRestart    // the worker stops, and the last try has not crashed it
+	ForReport     // the worker stops, and the copy carries a failure that the record lacks
 	ForCompletion // the delivery ends, and the copy carries a completion that Warifu lacks
 )
 
@@ -35,7 +35,7 @@ func (p Purpose) parks() bool { return p >= ForDeliveryLimit }
 
 var parkReasons = map[Purpose]string{
 	ForDeliveryLimit: "DELIVERY_LIMIT", ForDoubt: "IN_DOUBT", ForRestoreMark: restored, ForLastTry: crashed,
-	ForRetry: handlerFailed, ForRoom: handlerFailed, ForRestart: handlerFailed, ForCompletion: notRecorded,
+	ForRetry: handlerFailed, ForRoom: handlerFailed, ForReport: handlerFailed, ForCompletion: notRecorded,
 }
 
 // Headers is the set of headers that the loop adds to a copy. It shrinks until the copy fits.
@@ -72,12 +72,15 @@ func (m *machine) park(purpose Purpose) {
 
 func (m *machine) parkedCopy(purpose Purpose) Copy {
 	c := Copy{Purpose: purpose, Reason: parkReasons[purpose]}
-	if purpose != ForDoubt && purpose != ForCompletion && m.CrashCopy && !m.Ran {
+	if purpose != ForDoubt && purpose != ForCompletion && m.lastTry {
 		c.Reason = crashed // its last try is still to come
 	}
-	wait := m.policy.ParkDelay
-	if purpose != ForDoubt && purpose != ForRestoreMark {
-		wait = min(max(m.Schedule.Next.Sub(m.in.Now), 0), wait)
+	wait := min(max(m.Schedule.Next.Sub(m.in.Now), 0), m.policy.ParkDelay)
+	switch {
+	case purpose == ForDoubt, purpose == ForRestoreMark:
+		wait = m.policy.ParkDelay
+	case m.in.Stopping && m.in.Unreported: // the next worker must report the failure before a duplicate takes it for a crash
+		wait = 0
 	}
 	c.Due = unixMilli(m.in.Now.Add(wait))
 	return c

@@ -37,15 +37,11 @@ func (m *machine) mayShrink() bool {
 		return false
 	case c.Headers == AllHeaders, !c.Purpose.parks():
 		return true
-	case c.Purpose == ForCompletion: // it would carry nothing
+	case c.Purpose == ForCompletion, c.Purpose == ForReport: // it would carry nothing
 		return false
-	case c.Reason == restored: // without a retry time, it would not wait
+	case c.Reason == restored, c.Reason == crashed, c.Purpose == ForRetry: // without a retry time, it would not wait
 		return false
-	case c.Reason == handlerFailed && m.Schedule.Failures > 0: // without a schedule, its retries would never end
-		return false
-	case c.Reason == crashed && !m.CrashCopy && !m.Schedule.Next.IsZero(): // its last try would come at once
-		return false
-	case c.Reason == crashed && c.Headers == OnlyReason: // it would look harmless
+	case c.Reason == handlerFailed && m.Schedule.Failures > 0: // without a schedule, its retries might never end
 		return false
 	}
 	return m.in.Portable
@@ -61,7 +57,7 @@ func (m *machine) afterTooLarge() {
 		m.queue()
 	case purpose == ForRoom:
 		m.retryExcused()
-	case purpose == ForRestart, purpose == ForCompletion:
+	case purpose == ForReport, purpose == ForCompletion:
 		m.giveUp()
 	case purpose == ForRetry:
 		m.unparkable = true
@@ -69,10 +65,10 @@ func (m *machine) afterTooLarge() {
 	case purpose == ForRestoreMark:
 		m.unparkable = true
 		m.awaitRestoreMark()
-	case purpose == ForLastTry && m.policy.RetryPeriod > 0:
+	case purpose == ForLastTry:
 		m.unparkable = true
-		m.Schedule = Schedule{} // a later delivery gets the time from the record
-		m.await(RecordingCrash, Effect{Kind: WriteRecord, Record: WaitingRecord})
+		m.signal(LogAwaitsLastTry)
+		m.waitInPlace()
 	default:
 		m.beginCopy(Copy{Purpose: InsteadOfParking, Reason: parkReasons[purpose]})
 	}

@@ -5,31 +5,54 @@ import "time"
 // Effects is what the runner must do after a step: first the signals, and then Next.
 type Effects struct {
 	Signals Signal
-	Memory  CrashMemory // for Remember
 	Next    Effect
 }
 
 // Effect is an operation whose result is the next [Input].
 type Effect struct {
-	Kind   EffectKind
-	Delay  time.Duration // of a wait; for RecordProgress, how much of the retry period has passed
-	Record CrashRecord
-	Number int // of a retry marker, or of the grant under which a schedule is saved
-	// Watched means that a wait may hold up other messages, and should end once the event is completed.
+	Kind EffectKind
+
+	// These are for the waits.
+	Delay time.Duration
+	// Watched means that the wait may hold up other messages, and should end once the event is completed.
 	Watched bool
-	// Lapsed means that an attempt before this delivery may have had an effect.
-	Lapsed bool
-	// Counted means that an inbox must count the attempt, which costs two more transactions.
+
+	// These are for Claim.
+	Gate      Gate
+	Isolation Isolation
+	// FailClosed means that the event must not run unprotected: it is not due, or a crash would go uncounted.
+	FailClosed bool
+	// Counted means that an inbox must apply the gate and count the attempt, which costs two more transactions.
 	Counted bool
+
+	// GiveUp is for Save. It means that the event is to have no further run.
+	GiveUp bool
 }
 
-// EffectKind names an [Effect].
+// Gate is the progress that a claim accepts. The zero value accepts a run that is due, and no crash.
+type Gate struct {
+	CrashesMax uint32
+	Restart    bool // accept any progress, and drop it
+}
+
+// Isolation is how far an attempt keeps other handlers out.
+type Isolation uint8
+
+// The degrees of isolation.
+const (
+	Shared  Isolation = iota
+	Briefly           // a single crash is usually not the message's fault
+	Alone             // for a limited time
+	LastTry           // for as long as the slowest handler may take
+)
+
+// EffectKind names an [Effect]. The zero value is none.
 type EffectKind uint8
 
 // The kinds of effect. [State.Copy] describes the three that publish.
 const (
-	Release EffectKind = iota // return the message to the broker
-	Acknowledge
+	Acknowledge EffectKind = iota + 1
+	Requeue                // return the message to the broker
 
 	Read      // call the configured functions
 	AwaitTurn // wait for earlier messages of the order key, for at most Delay if that is set
@@ -38,21 +61,8 @@ const (
 	WaitInDrain // a wait that only the end of the drain interrupts
 	AwaitProbe  // wait for the end of the outage, or for a turn to test it
 
-	Claim
-	ClaimAlone   // keep other handlers out, for a limited time
-	ClaimLastTry // keep them out for as long as the slowest may take
-	Isolate      // keep the grant, and wait briefly for other handlers to finish
-	ClaimMarker
-	ReadRecord
-	WriteRecord
-	Run
-	Postpone // release the grant, and end the attempt as if there had been none
-	Decline  // release the grant
-	Reject   // release the grant, and reset an inbox's count of crashes
-
-	RecordProgress // store a retry marker, unless an earlier delivery has
-	SaveSchedule
-	ReadSchedule
+	Claim // and run the handler if the event is granted
+	Save  // report the failed run to the record, with the schedule if Schedule.OnRecord is set
 
 	Park
 	DeadLetter
@@ -68,10 +78,8 @@ const (
 	ResumeFetching
 	AllowProbe     // fetch one message although fetching is paused
 	Yield          // let other messages use the slot
-	Remember       // store Effects.Memory for other deliveries of the event
-	Forget         // delete it
 	DelayIsolation // start no isolated run for SettleTime, because its crash could undo this message's move
-	KeepSchedule   // store the schedule for the next delivery
+	KeepSchedule   // keep a schedule that no record has for the next delivery
 	StopWorker
 
 	LogFailure

@@ -16,38 +16,34 @@ import (
 // length, breadth first, and checks the rules in explorer_checks_test.go after each step. Step is pure,
 // so it does not run under the race detector.
 //
-// An input is written as its kind, followed by the fields to set: "granted attempt=2 lapsed".
+// An input is written as its kind, followed by the fields to set: "deferred crashes=1 attempt=1".
 
 // scenario has the fields of the retry policy and of the message. Its prefix of inputs lets short
 // sequences also reach the late phases.
 type scenario struct{ policy, message, prefix string }
 
 func scenarios() (all []scenario) {
-	// ready leads up to the first claim. isolated continues with an expired lease, which suggests a crash.
-	const ready = "arrived, identified copyable, elapsed, "
-	const isolated = ready + "granted attempt=5 lapsed, absent, absent, undecided"
+	const ready = "arrived, identified copyable, elapsed, " // leads up to the first claim
 	for _, policy := range []string{"", "retry-period=0s max-attempts=1", "retry-period=100s retry-delay=20s max-attempts=2 sequential"} {
 		for _, message := range []string{
 			"count=1", "count=1 limit=1", "count=4 limit=5 tombstone", "origin=parking", "origin=parking crash-copy retry-at=0s",
-			"origin=deadLetter crash-copy count=1 limit=1", "origin=deadLetter unselected", "count=5 limit=5",
+			"origin=deadLetter crash-copy dead-attempt=4 count=1 limit=1", "origin=deadLetter unselected", "count=5 limit=5",
 			"origin=parking unread-copy count=2", "origin=parking unread-copy other-alone count=2", "origin=parking unread-copy count=5",
 		} {
 			all = append(all, scenario{policy, message, "arrived"})
 		}
 		for _, limit := range []string{"count=1", "count=1 limit=1"} {
 			all = append(all,
-				scenario{policy, limit, "arrived, identified copyable ordered, elapsed, failed ran counts costly"},
-				scenario{policy, limit, isolated},
-				scenario{policy, limit + " origin=parking crash-copy retry-at=0s", ready + "granted attempt=5, undecided, elapsed"})
+				scenario{policy, limit, "arrived, identified copyable ordered, elapsed, failed ran gated attempt=1 counts costly"},
+				scenario{policy, limit, ready + "deferred crashes=3 attempt=3"},
+				scenario{policy, limit + " origin=parking crash-copy retry-at=0s", ready + "deferred crashes=3 attempt=3 age=3600s"})
 		}
 	}
-	return append(all,
-		scenario{"", "count=1", isolated + ", granted attempt=6, found, undecided, too-large"},
-		scenario{"", "count=1 limit=1", "arrived, identified copyable ordered, elapsed, failed ran counts, elapsed, failed ran counts now=15s at=1s"})
+	return all
 }
 
 // depth is the number of inputs after the prefix.
-const depth = 7
+const depth = 5
 
 type choice struct {
 	text string
@@ -68,30 +64,25 @@ func choices(inputs ...string) (all []choice) {
 }
 
 var (
-	afterWait   = choices("elapsed", "elapsed superseded", "elapsed outage", "interrupted")
-	afterRecord = choices("absent", "found", "found at=-7200s elapsed=60s", "found cancelled", "refused", "errored")
-	afterCopy   = choices("confirmed", "errored", "too-large", "too-large portable", "interrupted")
-	afterClaim  = choices("granted attempt=1", "granted attempt=2 lapsed", "granted attempt=5 lapsed", "granted attempt=5",
-		"granted attempt=5 memory.level=third memory.crashed-at=1s", "unprotected", "counted unfinished=4", "accepted", "in-progress", "in-doubt",
-		"restored", "mismatch", "too-old", "invalid", "no-id", "misconfigured", "undecided", "unavailable", "renamed", "interrupted",
-		"failed ran counts")
-	afterRun = choices("accepted ran applied", "undecided ran applied", "undecided ran applied finished", "undecided outcome-unknown", "permanent ran", "failed ran counts",
-		"failed ran counts costly outcome-unknown", "failed ran outage", "failed ran costly at-fault", "unavailable ran crowded")
-	afterRelease = choices("undecided", "in-progress")
+	afterWait  = choices("elapsed", "elapsed superseded", "elapsed outage", "interrupted")
+	afterCopy  = choices("confirmed", "errored", "too-large", "too-large portable", "interrupted")
+	afterClaim = choices("accepted ran applied", "accepted", "in-progress", "in-doubt", "restored", "mismatch", "too-old", "invalid", "no-id",
+		"misconfigured", "undecided", "unavailable", "outdated", "interrupted",
+		"deferred crashes=1 attempt=1", "deferred crashes=2 attempt=2", "deferred crashes=3 attempt=3", "deferred crashes=3 attempt=3 age=3600s",
+		"deferred crashes=4 attempt=4", "deferred crashes=4 attempt=4 age=900s", "deferred given-up attempt=5", "deferred given-up attempt=5 age=900s",
+		"deferred attempt=1 delay=5s", "deferred attempt=1 delay=1800s",
+		"undecided ran applied", "undecided ran applied finished", "undecided outcome-unknown", "failed ran counts",
+		"permanent ran gated attempt=1", "failed ran gated attempt=1 counts", "failed ran gated attempt=1 counts costly outcome-unknown",
+		"failed ran gated attempt=1 outage", "failed ran gated attempt=1 costly at-fault", "unavailable ran gated attempt=1 crowded")
 
 	inputsAfterEffect = map[EffectKind][]choice{
 		Read: choices("identified copyable", "identified copyable ordered", "identified", "skipped", "no-id copyable", "misconfigured",
-			"identified copyable schedule.next=1800s", "identified copyable ordered schedule.next=10s", "unavailable copyable", "unavailable behind"),
+			"identified copyable schedule.next=1800s", "identified copyable schedule.next=1800s schedule.on-record",
+			"identified copyable ordered schedule.next=10s", "unavailable copyable", "unavailable behind"),
 		AwaitTurn: choices("elapsed", "elapsed delay=5s", "elapsed superseded"),
 		CheckIDs:  choices("elapsed", "misconfigured", "interrupted"),
 		Wait:      append(slices.Clip(afterWait), choices("resolved")[0]), WaitInDrain: afterWait, AwaitProbe: afterWait,
-		Claim: afterClaim, ClaimAlone: afterClaim, ClaimLastTry: afterClaim,
-		Isolate:     choices("isolated", "isolated cancelled"),
-		ClaimMarker: choices("absent", "found", "absent cancelled", "errored"),
-		ReadRecord:  afterRecord, WriteRecord: afterRecord, RecordProgress: afterRecord,
-		SaveSchedule: choices("absent", "errored"),
-		ReadSchedule: choices("absent", "errored", "found schedule.next=1800s schedule.costly=1", "found schedule.next=-5s"),
-		Run:          afterRun, Postpone: afterRelease, Decline: afterRelease, Reject: afterRelease,
+		Claim: afterClaim, Save: choices("confirmed", "errored", "errored crowded"),
 		Park: afterCopy, DeadLetter: afterCopy, PutBack: afterCopy,
 	}
 )
@@ -100,8 +91,7 @@ var (
 func (w *simulation) possible(in *Input) bool {
 	stopping, revoked := w.stopping || in.Stopping, w.revoked || in.Revoked
 	interrupted := revoked || stopping
-	lostLease := in.Cancelled && !stopping
-	if in.Kind == Resolved && !w.effect.Watched || lostLease && w.state.Phase != Admitting {
+	if in.Kind == Resolved && !w.effect.Watched {
 		return false
 	}
 	switch w.effect.Kind {
@@ -109,6 +99,10 @@ func (w *simulation) possible(in *Input) bool {
 		interrupted = revoked || w.cancelled || in.Cancelled
 	case Park, DeadLetter, PutBack:
 		return (in.Kind == Interrupted) == (w.revoked && w.state.Copy.Purpose != ForCompletion)
+	case Claim:
+		gate := w.effect.Gate
+		passes := gate.Restart || in.Crashes <= gate.CrashesMax && in.Delay == 0 && !in.GivenUp
+		return in.Kind != Deferred || !passes
 	case Wait, AwaitProbe, CheckIDs:
 	default:
 		return !(in.Copyable && w.state.Origin == DeadLetters) && !(in.Superseded && w.state.Origin != Parking)

@@ -8,13 +8,13 @@ func (m *machine) giveUp() {
 		if m.in.Stopping { // or else the client goes on resending it
 			m.signal(LogUnrecorded)
 		}
-		m.release()
+		m.requeue()
 		return
-	case m.leaving && m.Copy.Purpose == ForRestart:
-		m.release()
+	case m.leaving && m.Copy.Purpose == ForReport:
+		m.requeue()
 		return
 	case m.leaving:
-		m.finish(Release)
+		m.finish(Requeue)
 		return
 	}
 	m.leaving = true
@@ -29,44 +29,26 @@ func (m *machine) giveUp() {
 		m.signal(LogUnrecorded)
 	case stopping && m.completion == interrupted:
 		m.signal(LogInterrupted)
-	case m.in.Revoked && m.started && m.policy.RetryPeriod > 0 && !m.Schedule.Next.IsZero():
+	case m.in.Revoked && m.started && m.policy.RetryPeriod > 0 && !m.Schedule.Next.IsZero() && !m.Schedule.OnRecord:
 		m.signal(KeepSchedule)
 	}
-	if stopping && m.outlivedLastTry() {
-		m.parkAfterLastTry()
+	if stopping && m.in.Unreported && m.copyable && (m.Origin == Parking || !m.keepsPlace()) {
+		m.park(ForReport) // a redelivery would count the failure as a crash
 		return
 	}
-	m.release()
+	m.requeue()
 }
 
-// release returns the message to the broker. A last delivery is copied instead, or the broker would drop it.
-func (m *machine) release() {
+// requeue returns the message to the broker. A last delivery is copied instead, or the broker would drop it.
+func (m *machine) requeue() {
 	switch {
 	case m.AtLimit() && m.Origin == DeadLetters:
 		m.beginCopy(Copy{Purpose: ToPutBack})
 	case m.AtLimit() && m.copyable:
 		m.park(ForDeliveryLimit)
 	default:
-		m.finish(Release)
+		m.finish(Requeue)
 	}
-}
-
-// outlivedLastTry reports whether a parked copy has had its last try without a crash. An outage may have
-// kept the worker from releasing the marker, and the next worker would then dead-letter the message.
-func (m *machine) outlivedLastTry() bool {
-	return m.Origin == Parking && m.CrashCopy && m.copyable && m.crashes.survived > 0 && m.crashes.level <= SecondCrash
-}
-
-func (m *machine) parkAfterLastTry() {
-	m.Schedule.Attempt = m.crashes.survived
-	if m.Schedule.Next.IsZero() {
-		m.Schedule.Next = m.in.Now
-	}
-	c := m.parkedCopy(ForRestart)
-	if m.policy.RetryPeriod == 0 {
-		c.Reason = handlerFailed // the next worker ignores the schedule, so the copy must lose its reason instead
-	}
-	m.beginCopy(c)
 }
 
 // deadLetter begins a dead letter. If the shutdown has cancelled the handler, the broker redelivers the message instead.

@@ -13,15 +13,31 @@ const inPlaceMax = 16 * time.Second
 type failure struct {
 	late            time.Duration // how long after its scheduled time the run began
 	costly, atFault bool
-	excused         bool // an outage explains it
+	gated           bool // the record awaits its report
+	kind            failureKind
 }
+
+// failureKind decides what follows a failure.
+type failureKind uint8
+
+const (
+	counted failureKind = iota + 1
+	excused             // an outage explains it
+	stopped             // the shutdown has cancelled the handler
+	final               // the event gets no further run
+)
 
 // fail handles a handler's error. An Unavailable error never counts, so it never dead-letters a message.
 func (m *machine) fail() {
 	m.Failures++
 	m.backoff.waits = 0
-	m.failure = failure{late: m.in.At.Sub(m.Schedule.Next), costly: m.in.Costly, atFault: m.in.AtFault}
+	m.joinSchedule()
+	m.failure = failure{late: m.in.At.Sub(m.Schedule.Next), costly: m.in.Costly, atFault: m.in.AtFault, gated: m.in.Gated}
 	switch {
+	case m.in.Cancelled:
+		m.save(stopped)
+	case m.in.Kind == Permanent:
+		m.save(final)
 	case m.in.Kind == Unavailable:
 		m.excuseFailure()
 	case m.in.Counts && m.policy.MaxAttempts == 1 && m.policy.DetectOutages:
@@ -29,6 +45,18 @@ func (m *machine) fail() {
 		m.wait(CheckingOutage, min(m.policy.RetryDelay/2, PauseDelayMax))
 	default:
 		m.countFailure(m.in.Counts)
+	}
+}
+
+// joinSchedule continues from the record's schedule, which has the failures of all duplicates. The delivery's own
+// is better only if it has failures that no record has seen, as after unprotected runs. A replay counts alone.
+func (m *machine) joinSchedule() {
+	shared := m.in.Gated && m.Origin != DeadLetters
+	if recorded := m.recordedSchedule(); shared && (m.Schedule.OnRecord || recorded.Failures > m.Schedule.Failures) {
+		m.Schedule = recorded
+	}
+	if m.in.Gated {
+		m.Attempt = m.in.Attempt
 	}
 }
 
@@ -40,49 +68,51 @@ func (m *machine) countFailure(counts bool) {
 		return
 	}
 	m.Schedule = m.Schedule.failed(m.policy, m.failure, m.in.Now, m.in.Random)
-	m.Schedule.Attempt, m.Schedule.AtFault = m.evidence.attempt, m.failure.atFault
-	if m.progressIsDue() {
-		m.recordProgress(RecordingFailure)
-		return
-	}
-	m.afterCountedFailure()
-}
-
-func (m *machine) afterCountedFailure() {
 	if m.Schedule.exhausted(m.policy, m.in.Now) {
-		m.deadLetter(handlerFailed)
+		m.save(final)
 		return
 	}
 	m.signal(LogFailure)
-	m.saveSchedule()
+	m.save(counted)
 }
 
-// retry follows a failure once it is recorded. After one that an outage explains, only a crowded worker
-// parks the message, even while it stops.
-func (m *machine) retry() {
-	switch excused := m.failure.excused; {
-	case excused && m.in.Crowded && m.Origin == Source && !m.keepsPlace():
+func (m *machine) excuseFailure() {
+	if !m.failure.atFault { // the earlier failures were probably the start of this outage
+		m.Schedule = Schedule{}
+	}
+	m.signal(LogExcusedFailure | Yield)
+	m.save(excused)
+}
+
+// save reports the failure to the record, to which it would otherwise look like a crash.
+func (m *machine) save(kind failureKind) {
+	m.failure.kind = kind
+	m.Schedule.Attempt, m.Schedule.AtFault = m.Attempt, m.failure.atFault
+	m.Schedule.OnRecord = m.failure.gated && m.Origin != DeadLetters
+	if !m.failure.gated {
+		m.afterFailure()
+		return
+	}
+	m.await(Saving, Effect{Kind: Save, GiveUp: kind == final && m.Schedule.OnRecord})
+}
+
+// afterFailure does not wait for a save to be confirmed: the runner resends it before the next claim, and a parked
+// copy carries it. After a failure that an outage explains, only a crowded worker parks the message, even while it stops.
+func (m *machine) afterFailure() {
+	switch kind := m.failure.kind; {
+	case kind == final:
+		m.deadLetter(handlerFailed)
+	case kind == excused && m.in.Crowded && m.Origin == Source && !m.keepsPlace():
 		m.park(ForRoom)
-	case excused:
+	case kind == excused:
 		m.retryExcused()
-	case m.in.Cancelled:
+	case kind == stopped, m.in.Cancelled:
 		m.giveUp()
 	case m.policy.RetryPeriod > 0:
 		m.awaitSchedule()
 	default:
 		m.retryIn(m.Schedule.Next.Sub(m.in.Now))
 	}
-}
-
-// excuseFailure handles a failure that an outage explains.
-func (m *machine) excuseFailure() {
-	m.failure.excused = true
-	if !m.failure.atFault { // the earlier failures were probably the start of this outage
-		m.Schedule, m.progress = Schedule{}, progress{}
-	}
-	m.Schedule.Attempt, m.Schedule.AtFault = m.evidence.attempt, m.failure.atFault
-	m.signal(LogExcusedFailure | Yield)
-	m.saveSchedule()
 }
 
 func (m *machine) retryExcused() {
@@ -99,14 +129,14 @@ func (m *machine) retryIn(delay time.Duration) {
 	case m.in.Outage:
 		m.await(Backoff, Effect{Kind: AwaitProbe})
 	default:
-		m.waitForRun(Backoff, delay)
+		m.waitForRun(delay)
 	}
 }
 
 // awaitSchedule waits for the next run. For a long wait, it parks the message if the order allows that.
 func (m *machine) awaitSchedule() {
-	long := m.Schedule.Next.Sub(m.in.Now) > inPlaceMax
-	beforeLastTry := m.CrashCopy && !m.Ran && m.copyable && !m.unparkable
+	long := m.policy.RetryPeriod > 0 && m.Schedule.Next.Sub(m.in.Now) > inPlaceMax
+	beforeLastTry := m.lastTry && m.copyable && !m.unparkable
 	if long && (m.mayPark() || beforeLastTry) {
 		m.park(ForRetry)
 		return
@@ -114,27 +144,16 @@ func (m *machine) awaitSchedule() {
 	m.waitInPlace()
 }
 
+// waitInPlace asks the record as often as a parked copy does.
 func (m *machine) waitInPlace() {
 	m.signal(Yield)
-	untilRun := m.Schedule.Next.Sub(m.in.Now)
-	if untilMarker := m.untilProgress(); untilMarker < untilRun {
-		m.waitForRun(Scheduled, untilMarker)
-		return
+	wait := m.Schedule.Next.Sub(m.in.Now)
+	if m.Schedule.OnRecord {
+		wait = min(wait, m.policy.ParkDelay)
 	}
-	m.waitForRun(Backoff, untilRun)
+	m.waitForRun(wait)
 }
 
-func (m *machine) waitForRun(phase Phase, d time.Duration) {
-	m.await(phase, Effect{Kind: Wait, Delay: d, Watched: m.keepsPlace()})
-}
-
-func (m *machine) afterProgress() {
-	switch more := m.addProgress(); {
-	case more:
-		m.recordProgress(m.Phase)
-	case m.Phase == RecordingFailure:
-		m.afterCountedFailure()
-	default:
-		m.waitInPlace()
-	}
+func (m *machine) waitForRun(d time.Duration) {
+	m.await(Backoff, Effect{Kind: Wait, Delay: d, Watched: m.keepsPlace()})
 }

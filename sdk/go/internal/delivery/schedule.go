@@ -25,8 +25,11 @@ type Schedule struct {
 	Next     time.Time // when the next run is due
 	Failures int       // those that count
 	Costly   int       // those whose runs MaxAttempts limits; see Input.Costly
-	Attempt  uint32    // the number of the latest grant, which shows that no crash came after it
+	Attempt  uint32    // the grant that failed last, which workers of release 0.2.0 need to rule out a crash
 	AtFault  bool      // see Input.AtFault
+	// OnRecord means that the event's record has the schedule, or will once a save is resent. The record
+	// is then the authority, and this is a cache.
+	OnRecord bool
 }
 
 // costlyRunAt returns how far into the period a run comes after this many costly failures. Each comes four
@@ -67,34 +70,11 @@ func (s Schedule) failed(p *Policy, f failure, now time.Time, jitter float64) Sc
 	return s
 }
 
-// yielded returns the schedule of a run that has met another attempt. The time from began to next counts
-// towards the period.
-func (s Schedule) yielded(began, next time.Time) Schedule {
-	s.Since = s.Since.Add(overdue(began.Sub(s.Next)))
-	s.Next = next
-	return s
-}
-
-// credited returns the schedule of a message that had failed for d in earlier deliveries. It skips the
-// costly runs that were due in that time, but for the last one.
-func (s Schedule) credited(p *Policy, d time.Duration, now time.Time) Schedule {
-	s.Since, s.Next = s.Since.Add(-d), s.Next.Add(-d)
-	s.Failures = max(s.Failures, p.MaxAttempts)
-	for s.Costly > 0 && s.Costly < p.MaxAttempts-1 && p.costlyRunAt(s.Costly) <= now.Sub(s.Since) {
-		s.Costly++
-		s.Next = s.Since.Add(p.costlyRunAt(s.Costly))
-	}
-	if s.Next.Before(now) {
-		s.Next = now
-	}
-	return s
-}
-
 func (s Schedule) exhausted(p *Policy, now time.Time) bool {
 	return s.Costly >= p.MaxAttempts || s.Failures >= p.MaxAttempts && now.Sub(s.Since) >= p.RetryPeriod
 }
 
-// Encode returns the text to append to the identity header. sdk/vectors/README.md defines it.
+// Encode returns the text to append to the identity header, which is also the note of a save. sdk/vectors/README.md defines it.
 func (s Schedule) Encode() string {
 	if s.Next.IsZero() {
 		return ""
@@ -106,7 +86,11 @@ func (s Schedule) Encode() string {
 	if !s.Since.IsZero() {
 		since = s.Since.UnixMilli()
 	}
-	return fmt.Sprintf("&retry=%d.%d.%d.%d.%d.%d", since, s.Next.UnixMilli(), s.Failures, s.Costly, s.Attempt, atFault)
+	text := fmt.Sprintf("&retry=%d.%d.%d.%d.%d.%d", since, s.Next.UnixMilli(), s.Failures, s.Costly, s.Attempt, atFault)
+	if s.OnRecord {
+		text += "&saved=1"
+	}
+	return text
 }
 
 // DecodeSchedule reads an identity header. It limits the times, which come from another machine's clock.
@@ -117,6 +101,7 @@ func DecodeSchedule(header string, now time.Time, period time.Duration) (s Sched
 	if err != nil || min(since, next, int64(s.Failures), int64(s.Costly)) < 0 {
 		return Schedule{}
 	}
+	s.OnRecord = fields.Get("saved") == "1"
 	s.Next = now.Add(min(time.UnixMilli(next).Sub(now), period))
 	if since > 0 {
 		s.Since = now.Add(min(time.UnixMilli(since).Sub(now), 0))

@@ -27,18 +27,10 @@ const (
 	Queued                 // earlier messages have the same order key
 	CheckingIDs            // the message is unusable, and the configuration may be the cause
 	Delayed                // a parked copy is not due yet
-	Claiming               // an attempt has begun
-	Admitting              // the event is granted, and evidence of crashes is being gathered
-	Running                // the handler runs
-	Declining              // the grant is being released without a run
+	Claiming               // the event is claimed and, if it is granted, the handler runs
 	CheckingOutage         // the only allowed failure may be the start of an outage
-	RecordingFailure       // a retry marker is being stored after a failure
-	SavingSchedule         // the schedule is being stored after a failure
-	Scheduled              // the message waits in place until a retry marker is due
-	RecordingWait          // that marker is being stored
+	Saving                 // a failure is being stored on the event's record
 	Backoff                // the message waits in place until its next claim
-	RecordingCrash         // the start of the wait for a last try is being stored
-	AwaitingLastTry        // that wait, for a message that is too large to park
 	CopyDelayed            // a copy waits to be published
 	Copying                // the broker has not confirmed the copy yet
 	StoppingWorker         // a configuration error is about to stop the worker
@@ -64,12 +56,13 @@ func unixMilli(t time.Time) UnixMilli { return UnixMilli(t.UnixMilli()) }
 type Message struct {
 	Origin       Origin
 	CrashCopy    bool      // it is a copy with the reason CRASHED
-	DoubtCopy    bool      // it is a copy with the reason IN_DOUBT
 	UnreadCopy   bool      // it was parked without a call of any configured function; see unread.go
 	OtherAlone   bool      // the worker holds another unread copy, whose count is no lower
 	ReadCrashes  uint8     // how many of its recorded reads have not ended
 	Tombstone    bool      // it has no content, so it says nothing about the configuration
 	Unselected   bool      // a replay leaves this dead letter out
+	Headerless   bool      // it is a dead letter without an identity header
+	DeadAttempt  uint32    // its event's latest grant when it was dead-lettered; 0 if unknown
 	Count, Limit int       // of deliveries; 0 if unknown
 	RetryAt      UnixMilli // when a parked copy is due; 0 without the header
 }
@@ -88,26 +81,38 @@ func (m *Message) PutsBack() bool { return m.Origin == DeadLetters && (m.Unselec
 // State is one delivery. A new one has only its Message.
 type State struct {
 	Message
+	Phase   Phase
+	awaited EffectKind // the effect whose result is the next input; none in New and Done
+
+	// These are valid once New is over.
+	arrivedAt time.Time
+	lastTry   bool // the event is believed to wait for its last try; a run or a recorded failure ends that
+
+	// These are valid once Reading is over.
+	identity InputKind // the result of the latest Read
+	ordered  bool
+	copyable bool
+	// Schedule comes from a parked copy at first. Claiming and CheckingOutage replace it.
 	Schedule Schedule
-	Copy     Copy // the latest that was begun
-	Failures int  // of the handler in this delivery, whether they count or not
-	Phase    Phase
-	Ran      bool // the handler has run in this delivery
 
-	identity   InputKind // the result of the latest Read
-	ordered    bool
-	copyable   bool
-	unparkable bool // a parked copy has no room for its schedule
-	started    bool // the delivery has had its turn, and is due
-	leaving    bool // it has given up, and only its final copies remain
-	restored   bool // it has waited in place for a restore mark
+	// These are valid from the first Claiming on.
+	started    bool   // the delivery has had its turn, and is due
+	claimed    bool   // it has begun a claim
+	Ran        bool   // the handler has run in this delivery
+	Failures   int    // of the handler in this delivery, whether they count or not
+	Attempt    uint32 // the event's latest grant that has failed or crashed, as far as the delivery knows
+	crashes    uint32 // as of the latest deferral; 0 after a run
+	restored   bool   // it has waited in place for a restore mark
 	completion completion
+	backoff    backoffState // AwaitingFunction uses it too
 
-	backoff  backoffState
-	failure  failure
-	progress progress
-	crashes  crashes
-	evidence evidence
+	// failure is valid in CheckingOutage and Saving.
+	failure failure
+
+	// Copy is valid in CopyDelayed and Copying.
+	Copy       Copy
+	unparkable bool // an earlier Copying has shown that a parked copy has no room for its schedule
+	leaving    bool // it has given up, so only CopyDelayed, Copying and Done follow
 }
 
 // completion is what the worker knows about the event and the server does not.

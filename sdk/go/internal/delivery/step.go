@@ -1,14 +1,21 @@
 package delivery
 
-import "time"
+import (
+	"fmt"
+	"slices"
+	"time"
+)
 
 // stopGrace is how long the worker keeps running after a configuration error, so that it can still
 // park prefetched messages that are near the delivery limit.
 const stopGrace = 500 * time.Millisecond
 
-// Step returns the delivery after an input, and what the runner must do next. The input must be the
-// result of the previous step's effect. Step changes none of its arguments.
+// Step returns the delivery after an input, and what the runner must do next. It panics unless the
+// input is a result of the previous step's effect. Step changes none of its arguments.
 func Step(p *Policy, s *State, in *Input) (State, Effects) {
+	if !slices.Contains(results[s.awaited], in.Kind) {
+		panic(fmt.Sprintf("delivery: input %d cannot follow effect %d in phase %d", in.Kind, s.awaited, s.Phase))
+	}
 	m := machine{State: *s, policy: p, in: *in}
 	m.step()
 	return m.State, m.out
@@ -23,7 +30,7 @@ type machine struct {
 }
 
 func (m *machine) await(phase Phase, e Effect) {
-	m.Phase = phase
+	m.Phase, m.awaited = phase, e.Kind
 	m.out.Next = e
 }
 
@@ -39,23 +46,20 @@ func (m *machine) step() {
 		m.afterRead()
 	case Queued:
 		m.afterTurn()
-	case Claiming, Admitting, Running, Declining:
-		m.duringAttempt()
+	case Claiming:
+		m.afterAttempt()
 	case CheckingOutage:
 		m.countFailure(!m.in.Outage)
-	case RecordingFailure, RecordingWait:
-		m.afterProgress()
-	case SavingSchedule:
-		m.retry()
-	case RecordingCrash:
-		m.awaitLastTry()
+	case Saving:
+		m.afterFailure()
 	case Copying:
 		m.afterPublish()
 	case StoppingWorker:
 		m.signal(StopWorker)
 		m.giveUp()
-	default:
+	case AwaitingFunction, CheckingIDs, Delayed, Backoff, CopyDelayed:
 		m.afterWait()
+	case Done: // no input follows its effects
 	}
 }
 
@@ -71,18 +75,15 @@ func (m *machine) afterWait() {
 		m.deadLetter(refusals[m.identity])
 	case m.Phase == Delayed:
 		m.start()
-	case m.Phase == Backoff, m.in.Kind == Resolved:
+	case m.Phase == Backoff:
 		m.claim()
-	case m.Phase == Scheduled:
-		m.recordProgress(RecordingWait)
-	case m.Phase == AwaitingLastTry:
-		m.beginLastTry()
-	case m.Phase == CopyDelayed:
+	default:
 		m.publish()
 	}
 }
 
 func (m *machine) arrive() {
+	m.arrivedAt, m.lastTry = m.in.Now, m.CrashCopy
 	switch {
 	case m.PutsBack():
 		m.copyInTurn(Copy{Purpose: ToPutBack})
@@ -96,7 +97,7 @@ func (m *machine) arrive() {
 }
 
 func (m *machine) afterRead() {
-	first := m.identity == Arrived
+	first := m.identity == 0
 	m.identity, m.ordered, m.copyable = m.in.Kind, m.in.Ordered, m.in.Copyable
 	m.continueSchedule()
 	switch {
@@ -138,12 +139,12 @@ func (m *machine) continueSchedule() {
 }
 
 // start handles a message that is due. A parked copy is due every ParkDelay, long before its next run,
-// so that it does not hold up the copies behind it.
+// so that it does not hold up the copies behind it. It then asks the record, which an operator or a
+// duplicate may have changed.
 func (m *machine) start() {
 	m.started = true
 	m.backoff = backoffState{}
-	m.crashes.alone = m.Origin == DeadLetters && m.CrashCopy
-	if m.Schedule.Next.After(m.in.Now) {
+	if m.early() && !m.Schedule.OnRecord {
 		m.awaitSchedule()
 		return
 	}

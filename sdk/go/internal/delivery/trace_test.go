@@ -15,23 +15,19 @@ import (
 
 // Each list has the names that a trace uses for the values of an enum, in their order.
 var (
-	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming admitting running declining
-		checking-outage recording-failure saving-schedule scheduled recording-wait backoff recording-crash awaiting-last-try copy-delayed copying stopping-worker done`)
-	inputNames = strings.Fields(`arrived elapsed interrupted resolved identified skipped no-id invalid unavailable misconfigured
-		granted unprotected counted isolated found absent refused errored
-		accepted failed permanent in-progress in-doubt restored mismatch too-old undecided renamed confirmed too-large`)
-	effectNames = strings.Fields(`release acknowledge read await-turn check-ids wait wait-in-drain await-probe
-		claim claim-alone claim-last-try isolate claim-marker read-record write-record run postpone decline reject
-		record-progress save-schedule read-schedule park dead-letter put-back`)
-	signalNames = strings.Fields(`pause-fetching resume-fetching allow-probe yield remember forget delay-isolation keep-schedule stop-worker
+	phaseNames = strings.Fields(`new reading awaiting-function queued checking-ids delayed claiming checking-outage saving
+		backoff copy-delayed copying stopping-worker done`)
+	inputNames = strings.Fields(`- arrived elapsed interrupted resolved identified skipped no-id invalid unavailable misconfigured
+		accepted failed permanent deferred in-progress in-doubt restored mismatch too-old undecided outdated confirmed errored too-large`)
+	effectNames = strings.Fields(`- acknowledge requeue read await-turn check-ids wait wait-in-drain await-probe claim save park dead-letter put-back`)
+	signalNames = strings.Fields(`pause-fetching resume-fetching allow-probe yield delay-isolation keep-schedule stop-worker
 		log-failure log-excused-failure log-failing-event log-runs-alone log-awaits-last-try log-awaits-restore-mark
 		log-headers-dropped log-too-large log-parked log-parked-in-doubt log-dead-lettered log-put-back log-unrecorded log-interrupted`)
 	purposeNames = strings.Fields(`to-dead-letter instead-of-parking to-put-back
-		for-delivery-limit for-doubt for-restore-mark for-retry for-room for-last-try for-restart for-completion`)
-	headersNames = strings.Fields("all without-error only-reason none")
-	recordNames  = strings.Fields("- alone parked waiting tried dead")
-	levelNames   = strings.Fields("none first second third last-try")
-	originNames  = strings.Fields("source parking deadLetter")
+		for-delivery-limit for-doubt for-restore-mark for-retry for-room for-last-try for-report for-completion`)
+	headersNames   = strings.Fields("all without-error only-reason none")
+	isolationNames = strings.Fields("shared briefly alone last-try")
+	originNames    = strings.Fields("source parking deadLetter")
 )
 
 var epoch = time.UnixMilli(1_700_000_000_000).UTC()
@@ -68,8 +64,6 @@ func parseValue(like any, text string) any {
 		return epoch.Add(must(time.ParseDuration(text))).UnixMilli()
 	case Origin:
 		return indexOf(originNames, text)
-	case CrashLevel:
-		return indexOf(levelNames, text)
 	}
 	return must(strconv.ParseFloat(text, 64))
 }
@@ -102,7 +96,7 @@ type simulation struct {
 	effect                               Effect
 	now                                  time.Time
 	stopping, cancelled, revoked, paused bool
-	finished                             bool
+	finished, unreported                 bool
 }
 
 type stepFunc func(*Policy, *State, *Input) (State, Effects)
@@ -117,10 +111,14 @@ func (w *simulation) apply(step stepFunc, p *Policy, in *Input) Effects {
 		w.now = w.now.Add(max(w.effect.Delay, 0))
 	}
 	w.stopping = w.stopping || in.Stopping
-	w.cancelled = w.cancelled || in.Stopping && in.Cancelled
+	w.cancelled = w.cancelled || in.Cancelled
 	w.revoked, w.finished = w.revoked || in.Revoked, w.finished || in.Finished
 	in.Now, in.Random, in.Paused, in.Finished = w.now, 1, w.paused, w.finished
-	in.Stopping, in.Cancelled, in.Revoked = w.stopping, in.Cancelled || w.cancelled, w.revoked
+	in.Stopping, in.Cancelled, in.Revoked = w.stopping, w.cancelled, w.revoked
+	if w.effect.Kind == Save {
+		w.unreported = in.Kind == Errored
+	}
+	in.Unreported = in.Unreported || w.unreported
 	if in.At.IsZero() {
 		in.At = w.now
 	}
@@ -136,11 +134,7 @@ func (w *simulation) apply(step stepFunc, p *Policy, in *Input) Effects {
 func describe(s *State, effects *Effects) string {
 	var parts []string
 	for i, name := range signalNames {
-		switch signal := Signal(1) << i; {
-		case effects.Signals&signal == 0:
-		case signal == Remember:
-			parts = append(parts, name+" "+levelNames[effects.Memory.Level]+milliWord("crashed-at", effects.Memory.CrashedAt))
-		default:
+		if effects.Signals&(1<<i) != 0 {
 			parts = append(parts, name)
 		}
 	}
@@ -150,20 +144,34 @@ func describe(s *State, effects *Effects) string {
 
 // describeEffect formats an effect. Park and the kinds after it publish a copy, which is described too.
 func describeEffect(s *State, e *Effect) string {
-	text := effectNames[e.Kind] + wordIf(recordNames[e.Record], e.Record != 0) + wordIf(fmt.Sprint(e.Number), e.Number != 0)
-	text += wordIf(durationText(e.Delay), e.Delay != 0) + wordIf("lapsed", e.Lapsed) + wordIf("counted", e.Counted) + wordIf("watched", e.Watched)
+	text := effectNames[e.Kind] + wordIf(durationText(e.Delay), e.Delay != 0) + wordIf("watched", e.Watched)
+	text += wordIf(isolationNames[e.Isolation], e.Isolation != Shared) + wordIf(fmt.Sprint("crashes-max=", e.Gate.CrashesMax), e.Gate.CrashesMax > 0)
+	text += wordIf("restart", e.Gate.Restart) + wordIf("fail-closed", e.FailClosed) + wordIf("counted", e.Counted) + wordIf("give-up", e.GiveUp)
+	if e.Kind == Save && s.Schedule.OnRecord {
+		return text + describeSchedule(&s.Schedule)
+	}
 	if e.Kind < Park {
 		return text
 	}
-	c, schedule := &s.Copy, &s.Schedule
+	c := &s.Copy
 	text += wordIf(c.Reason, c.Reason != "") + wordIf(purposeNames[c.Purpose], e.Kind == Park || c.Purpose == InsteadOfParking)
 	text += wordIf("headers="+headersNames[c.Headers], c.Headers != AllHeaders) + milliWord("due", c.Due)
-	if e.Kind == Park && !schedule.Next.IsZero() {
-		text += timeWord("since", schedule.Since) + timeWord("next", schedule.Next)
-		text += wordIf(fmt.Sprint("failures=", schedule.Failures), schedule.Failures > 0) + wordIf(fmt.Sprint("costly=", schedule.Costly), schedule.Costly > 0)
-		text += wordIf(fmt.Sprint("attempt=", schedule.Attempt), schedule.Attempt > 0) + wordIf("at-fault", schedule.AtFault)
+	switch {
+	case e.Kind == Park && !s.Schedule.Next.IsZero():
+		text += describeSchedule(&s.Schedule) + wordIf("on-record", s.Schedule.OnRecord)
+	case e.Kind == DeadLetter:
+		text += wordIf(fmt.Sprint("attempt=", s.Attempt), s.Attempt > 0)
 	}
 	return text
+}
+
+func describeSchedule(s *Schedule) string {
+	if s.Next.IsZero() {
+		return ""
+	}
+	text := timeWord("since", s.Since) + timeWord("next", s.Next)
+	text += wordIf(fmt.Sprint("failures=", s.Failures), s.Failures > 0) + wordIf(fmt.Sprint("costly=", s.Costly), s.Costly > 0)
+	return text + wordIf(fmt.Sprint("attempt=", s.Attempt), s.Attempt > 0) + wordIf("at-fault", s.AtFault)
 }
 
 // wordIf returns text with a leading space if present is true, and otherwise "".

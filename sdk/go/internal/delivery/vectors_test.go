@@ -116,3 +116,26 @@ func TestDiagramHasEveryPhaseAndOnlyRealTransitions(t *testing.T) {
 		}
 	}
 }
+
+func TestIllegalInputPanics(t *testing.T) {
+	for name, inputs := range map[string][]InputKind{
+		"the zero input":          {0},
+		"another effect's result": {Arrived, Confirmed},
+		"an input after the end":  {Arrived, Skipped, Elapsed},
+		"a second arrival":        {Arrived, Arrived},
+	} {
+		t.Run(name, func(t *testing.T) {
+			policy, last := defaultPolicy(), len(inputs)-1
+			var state State
+			for _, kind := range inputs[:last] {
+				state, _ = Step(&policy, &state, &Input{Kind: kind})
+			}
+			defer func() {
+				if recover() == nil {
+					t.Error("Step accepted the input")
+				}
+			}()
+			Step(&policy, &state, &Input{Kind: inputs[last]})
+		})
+	}
+}

@@ -1,2 +1,2 @@
--- Deletes a counter that has reached zero.
+-- Deletes the side row of a completed event.
 DELETE FROM warifu_inbox WHERE key_hash = ?1

@@ -1,0 +1,54 @@
+package consumer
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/shared/backoff"
+)
+
+// A worker that stops during an outage leaves its completions and failure reports in parked copies. Until someone has
+// read them, their events look crashed, and a duplicate in the source would run again. Kafka makes such duplicates itself,
+// because it rereads from the first unfinished record. A worker therefore reads the copies before it believes in a crash.
+
+const (
+	// The parking destination counts as read once no copy has arrived for parkedQuiet, or after parkedReadMax.
+	parkedQuiet   = 500 * time.Millisecond
+	parkedReadMax = 10 * time.Second
+)
+
+// parkedHeadStart returns the time that a new worker allows for the first parked copies to arrive.
+func parkedHeadStart(s *Settings) time.Duration {
+	if s.Order == OrderPerKey {
+		return 8 * time.Second // Kafka must first rebalance the parking topic's group
+	}
+	return time.Second
+}
+
+// awaitUnreadCopies waits if a copy from the time of a crash may be unread, and reports whether it has. Copies that
+// are not due can hide it for up to ParkDelay.
+func (l *loop) awaitUnreadCopies(crashedAt time.Time) bool {
+	if l.replay != nil {
+		return false
+	}
+	readSince := cmp.Or(l.parkedRead.Load(), &time.Time{}).After(crashedAt.Add(parkedQuiet))
+	recent := time.Since(crashedAt) < l.cfg.ParkDelay || time.Since(l.parkedReadAt) < l.cfg.ParkDelay
+	unread := time.Now().Before(l.parkedReadAt) || recent && !readSince && l.subscribers[1].window.hidesMessages()
+	if unread {
+		l.awaitParked(l.stopping)
+	}
+	return unread
+}
+
+// awaitParked fetches all parked copies, whether they are due or not.
+func (l *loop) awaitParked(ctx context.Context) {
+	parked := l.subscribers[1]
+	parked.window.addReaders(1)
+	defer parked.window.addReaders(-1)
+	for end, seen := time.Now().Add(parkedReadMax), int64(-1); seen != parked.received.Load() && time.Now().Before(end); {
+		seen = parked.received.Load()
+		_ = backoff.Sleep(ctx, max(time.Until(l.parkedReadAt), parkedQuiet))
+	}
+	l.parkedRead.Store(new(time.Now()))
+}
