@@ -37,6 +37,7 @@ func methods() interceptor.Methods {
 		warifuv1connect.ClaimServiceBatchCompleteProcedure: {Name: "BatchComplete", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		warifuv1connect.ClaimServiceExtendProcedure:        {Name: "Extend", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		warifuv1connect.ClaimServiceReleaseProcedure:       {Name: "Release", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
+		warifuv1connect.ClaimServiceSaveProcedure:          {Name: "Save", Batch: true, Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Finish},
 		// Reconciliation can wait, so its priority is below claims and completions.
 		warifuv1connect.ClaimServiceReconcileProcedure:            {Name: "Reconcile", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},
 		warifuv1connect.ClaimServiceGetPolicyProcedure:            {Name: "GetPolicy", Tenant: true, Scope: tenant.ScopeClaim, Class: overload.Read},

@@ -9,7 +9,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Wrap returns a store whose records have GraceUntil set. Its failed transitions count as an outage.
+// Wrap returns a store whose records have GraceUntil set. Its failed transitions and saves count as an outage.
 func (t *Tracker) Wrap(store storage.Store) storage.Store { return &graceStore{store, t} }
 
 type graceStore struct {
@@ -29,16 +29,24 @@ func (s *graceStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found
 
 // Replace implements storage.Store.
 func (s *graceStore) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
-	return s.withGrace(s.Store.Replace(ctx, swaps))
+	found, err := s.Store.Replace(ctx, swaps)
+	if slices.ContainsFunc(swaps, func(swap claim.Swap) bool { return swap.Kind == claim.SaveProgress }) {
+		s.noteOutage(found, err)
+	}
+	return s.withGrace(found, err)
 }
 
 // Transition implements storage.Store.
 func (s *graceStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := s.Store.Transition(ctx, ts)
+	s.noteOutage(found, err)
+	return s.withGrace(found, err)
+}
+
+func (s *graceStore) noteOutage(found []storage.Found, err error) {
 	if isOutage(err) || slices.ContainsFunc(found, func(f storage.Found) bool { return isOutage(f.Err) }) {
 		s.tracker.failures.Add(1)
 	}
-	return s.withGrace(found, err)
 }
 
 // isOutage leaves out locks and corrupt records, so that one event cannot delay all takeovers.

@@ -1,6 +1,6 @@
 // Package arbiter batches requests to the store and applies the rules of storage/claim. A request,
-// or item, is a claim, a lookup or a transition (a completion, lease extension or release). For
-// each batch the arbiter calls the store, decides each item, performs any writes that the decisions
+// or item, is a claim, a lookup, a save or a transition (a completion, lease extension or release).
+// For each batch the arbiter calls the store, decides each item, performs any writes that the decisions
 // need, and decides again on the result.
 //
 // Concurrent callers share batches. A sender goroutine never waits to fill a batch. It takes
@@ -53,7 +53,7 @@ const (
 type Config struct {
 	// Store is required. Its methods must return when their context is done.
 	Store storage.Store
-	// Senders limits concurrent store calls, separately for claims, transitions and lookups. It is
+	// Senders limits concurrent store calls, separately for each kind of request. It is
 	// low, because more calls would split the queued items into smaller batches. While a full batch
 	// is queued, the higher limit SendersFull applies. The defaults are SendersDefault and
 	// SendersFullDefault.
@@ -66,7 +66,7 @@ type Config struct {
 	// ShareTransactions lets small batches of claims and transitions share a transaction. Set it,
 	// with PacingClock, only for the SQL store on PostgreSQL. Other stores gain nothing for the wait.
 	ShareTransactions bool
-	// QueueItemsMax limits queued items, separately for claims, transitions and lookups. The
+	// QueueItemsMax limits queued items, separately for each kind of request. The
 	// default is QueueItemsDefault, and the minimum is claim.BatchItemsMax.
 	QueueItemsMax int
 	// StoreTimeout bounds the store calls of one batch. Those calls continue even if a caller
@@ -123,7 +123,7 @@ type Answered struct {
 // Failed reports whether Err is set.
 func (a Answered) Failed() bool { return a.Err != nil }
 
-// Replied is the result of one transition. If Err is set, the other fields are zero.
+// Replied is the result of one transition or save. If Err is set, the other fields are zero.
 type Replied struct {
 	claim.Reply
 	Err error
@@ -132,7 +132,7 @@ type Replied struct {
 // Failed reports whether Err is set.
 func (r Replied) Failed() bool { return r.Err != nil }
 
-// Arbiter executes claims, transitions and lookups on a store. It is safe for concurrent use.
+// Arbiter executes claims, transitions, saves and lookups on a store. It is safe for concurrent use.
 //
 // An item's error wraps a storage sentinel, ErrOverloaded or ErrNotSent. Except for
 // storage.ErrUnknown and storage.ErrDamaged, it means that nothing was applied for that item.
@@ -144,6 +144,7 @@ type Arbiter struct {
 	cfg         Config
 	claims      *lane[claim.Request, Answered]
 	transitions *lane[claim.Transition, Replied]
+	saves       *lane[Save, Replied]
 	lookups     *lane[claim.Key, storage.Found]
 	waits       *waitTable
 	started     chan struct{}
@@ -159,6 +160,7 @@ func New(cfg Config) (*Arbiter, error) {
 		cfg:         cfg,
 		claims:      newLane("claim", &cfg, storage.ErrUnknown, requestKey, failAnswered),
 		transitions: newLane("transition", &cfg, storage.ErrUnknown, transitionKey, failReplied),
+		saves:       newLane("save", &cfg, storage.ErrUnknown, saveKey, failReplied),
 		lookups:     newLane("lookup", &cfg, storage.ErrUnavailable, lookupKey, failFound),
 		waits:       newWaitTable(cfg.WaitersPerKeyMax, cfg.WaitersMax),
 		started:     make(chan struct{}),
@@ -170,6 +172,7 @@ func New(cfg Config) (*Arbiter, error) {
 		q := &quarantine{clock: cfg.PacingClock}
 		a.claims.addSide(cfg, q, func(a *Answered) error { return a.Err })
 		a.transitions.addSide(cfg, q, func(r *Replied) error { return r.Err })
+		a.saves.addSide(cfg, q, func(r *Replied) error { return r.Err })
 		a.lookups.addSide(cfg, q, func(f *storage.Found) error { return f.Err })
 		if cfg.ShareTransactions {
 			a.claims.side.follower = a.transitions.side
@@ -189,6 +192,7 @@ func (a *Arbiter) Run(ctx context.Context) error {
 	var senders sync.WaitGroup
 	a.claims.open(&senders, a.cfg.SendersFull, func() func(context.Context, *claimBatch) { return (&claimSender{a: a}).do })
 	a.transitions.open(&senders, a.cfg.SendersFull, func() func(context.Context, *transitionBatch) { return a.transitionBatch })
+	a.saves.open(&senders, a.cfg.SendersFull, func() func(context.Context, *saveBatch) { return a.saveBatch })
 	a.lookups.open(&senders, a.cfg.SendersFull, func() func(context.Context, *lookupBatch) { return a.lookupBatch })
 	close(a.started)
 
@@ -196,6 +200,7 @@ func (a *Arbiter) Run(ctx context.Context) error {
 	a.waits.close()
 	a.claims.close()
 	a.transitions.close()
+	a.saves.close()
 	a.lookups.close()
 	senders.Wait()
 	a.waits.watches.Wait()

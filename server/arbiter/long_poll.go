@@ -126,10 +126,13 @@ type waiter struct {
 	expiresAt claim.Time
 }
 
-// recordLease caches the competing attempt's lease from a decision. Only IN_PROGRESS (HeldByOther)
-// has a RetryAfter, so for any other decision the lease counts as already expired.
+// recordLease caches the competing attempt's lease from a decision. For any decision other than
+// IN_PROGRESS (HeldByOther), the lease counts as already expired.
 func (w *waiter) recordLease(a *claim.Answer) {
-	w.leaseEnd, w.expiresAt = monotonic().Add(a.RetryAfter), a.ExpiresAt
+	w.leaseEnd, w.expiresAt = monotonic(), a.ExpiresAt
+	if a.Decision == claim.HeldByOther {
+		w.leaseEnd = w.leaseEnd.Add(a.RetryAfter)
+	}
 }
 
 func newWaitTable(perKeyMax, totalMax int) *waitTable {

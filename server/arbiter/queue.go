@@ -19,7 +19,7 @@ import (
 // pass, and a call with unfinished items is queued for another. If the lane is idle, a caller may
 // send its call inline, on its own goroutine.
 //
-// Claims, transitions (such as completions) and lookups have separate lanes, so that completions
+// Claims, transitions (such as completions), saves and lookups have separate lanes, so that completions
 // never queue behind a backlog of claims.
 type lane[Q, A any] struct {
 	action   string // names the lane in errors and traces

@@ -5,7 +5,7 @@ import "sync/atomic"
 // Stats holds the gauges and cumulative counters of an Arbiter, which queues requests and sends
 // them to the store in batches.
 type Stats struct {
-	Claims, Transitions, Lookups LaneStats
+	Claims, Transitions, Saves, Lookups LaneStats
 
 	Waiters        int64 // claims that are waiting for another attempt to end
 	WatchedKeys    int64 // keys they wait for
@@ -14,7 +14,7 @@ type Stats struct {
 }
 
 // LaneStats holds the counters of one queue: claims, transitions (completions, extensions and
-// releases) or lookups. One call to the Arbiter queues one or more requests, called items.
+// releases), saves or lookups. One call to the Arbiter queues one or more requests, called items.
 type LaneStats struct {
 	Batches    int64 // batches processed
 	Items      int64 // items processed, including retries
@@ -34,7 +34,7 @@ type laneCounters struct {
 // Stats returns the counters.
 func (a *Arbiter) Stats() Stats {
 	s := a.waits.stats()
-	s.Claims, s.Transitions, s.Lookups = a.claims.stats(), a.transitions.stats(), a.lookups.stats()
+	s.Claims, s.Transitions, s.Saves, s.Lookups = a.claims.stats(), a.transitions.stats(), a.saves.stats(), a.lookups.stats()
 	return s
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Decisions is the number of claim.Decision values, including claim.Undecided.
+// Decisions is the number of claim.Decision values that are counted: all but claim.Deferred.
 const Decisions = int(claim.AttemptEnded) + 1
 
 const (

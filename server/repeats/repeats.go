@@ -25,7 +25,7 @@ const (
 	ways = 16
 )
 
-// Decisions is the number of claim.Decision values.
+// Decisions is the number of claim.Decision values that are counted: all but claim.Deferred.
 const Decisions = int(claim.AttemptEnded) + 1
 
 // Repeat holds the redelivery counts of one event.

@@ -28,17 +28,22 @@ func (s *Service) charge(cs *callState, items int) {
 func (s *Service) applyTransitions(ctx context.Context, cs *callState, ts []claim.Transition) []arbiter.Replied {
 	rs := s.arbiter.Transition(ctx, ts)
 	for i := range ts {
-		if rs[i].Status == claim.OK {
-			s.noteRecord(cs, &ts[i].Key)
-		}
-		switch err := rs[i].Err; {
-		case err != nil:
-			apierr.NoteFailure(interceptor.CallFrom(ctx), err)
-		case s.cfg.Quotas != nil:
+		s.noteReply(ctx, cs, &ts[i].Key, &rs[i])
+		if s.cfg.Quotas != nil {
 			s.cfg.Quotas.NoteTransition(cs.Tenant.ID, &ts[i], &rs[i].Reply)
 		}
 	}
 	return rs
+}
+
+// noteReply reports a failure of the store, or that it has a record of the key.
+func (s *Service) noteReply(ctx context.Context, cs *callState, key *claim.Key, r *arbiter.Replied) {
+	switch {
+	case r.Err != nil:
+		apierr.NoteFailure(interceptor.CallFrom(ctx), r.Err)
+	case r.Status == claim.OK:
+		s.noteRecord(cs, key)
+	}
 }
 
 var transitionScratch sync.Pool // holds *scratch[claim.Transition]

@@ -95,7 +95,7 @@ func IsRepeat(a *claim.Answer) bool {
 	switch a.Decision {
 	case claim.Duplicate, claim.HeldByOther, claim.Mismatch, claim.Doubtful, claim.TooOld:
 		return !a.OwnAttempt
-	case claim.Undecided, claim.Granted, claim.Unprotected, claim.AttemptEnded:
+	case claim.Undecided, claim.Granted, claim.Unprotected, claim.AttemptEnded, claim.Deferred:
 	}
 	return false
 }

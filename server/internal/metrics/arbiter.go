@@ -16,6 +16,7 @@ func arbiterGauges() []scrapedMetric {
 	}
 	out = append(out, lane("claim", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Claims })...)
 	out = append(out, lane("transition", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Transitions })...)
+	out = append(out, lane("save", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Saves })...)
 	return append(out, lane("lookup", func(s *arbiter.Stats) *arbiter.LaneStats { return &s.Lookups })...)
 }
 

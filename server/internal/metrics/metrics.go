@@ -16,7 +16,7 @@ import (
 )
 
 // QuotaExceeded counts the claims that a quota refused. It is a decision only in statistics, and its
-// value is stored in monthly usage.
+// value is stored in monthly usage. claim.Deferred has the same value, so it must never index these counts.
 const QuotaExceeded claim.Decision = 9
 
 // Label values, indexed by the enums of package claim.
@@ -80,6 +80,8 @@ func ClassOf(declared, hold bool) Class {
 type Metrics struct {
 	claims      [Classes][len(decisionLabels)]prometheus.Counter
 	transitions [len(kindLabels)][len(statusLabels)]prometheus.Counter
+	saves       [len(statusLabels)]prometheus.Counter
+	deferred    [Classes]prometheus.Counter
 	beyond      [Classes]prometheus.Counter
 	lost        prometheus.Counter
 	reconciled  [len(evidenceLabels)][claim.Settlements]prometheus.Counter
@@ -94,7 +96,7 @@ func New(registry prometheus.Registerer, sources *Sources, version string) (*Met
 		Help: "Claims by decision (\"failed\" means an error other than \"quota_exceeded\"), by whether the consumer is declared, and by its lease loss policy.",
 	}, []string{"decision", "consumer", "on_lease_loss"})
 	transitions := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "warifu_transitions_total", Help: "Completions, extensions, releases and abandoned attempts, by status. For kind \"abandon\", \"stale\" is normal: the attempt held no grant.",
+		Name: "warifu_transitions_total", Help: "Completions, extensions, releases, saves and abandoned attempts, by status. A save that asks for a release counts as a release. For kind \"abandon\", \"stale\" is normal: the attempt held no grant.",
 	}, []string{"kind", "status"})
 	beyond := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "warifu_claims_beyond_horizon_total",
@@ -115,6 +117,7 @@ func New(registry prometheus.Registerer, sources *Sources, version string) (*Met
 	build.Set(1)
 	for class, labels := range classLabels {
 		m.beyond[class] = beyond.WithLabelValues(labels.consumer, labels.onLeaseLoss)
+		m.deferred[class] = claims.WithLabelValues("deferred", labels.consumer, labels.onLeaseLoss)
 		for d, label := range decisionLabels {
 			m.claims[class][d] = claims.WithLabelValues(label, labels.consumer, labels.onLeaseLoss)
 		}
@@ -124,6 +127,9 @@ func New(registry prometheus.Registerer, sources *Sources, version string) (*Met
 			m.transitions[kind+1][status] = transitions.WithLabelValues(kindLabel, label)
 		}
 	}
+	for status, label := range statusLabels {
+		m.saves[status] = transitions.WithLabelValues("save", label)
+	}
 	var err error
 	m.reconciled, err = newReconciled(registry)
 	return m, errors.Join(err, registry.Register(claims), registry.Register(transitions), registry.Register(beyond), registry.Register(m.lost),
@@ -132,6 +138,9 @@ func New(registry prometheus.Registerer, sources *Sources, version string) (*Met
 
 // Claims counts n claims with decision d.
 func (m *Metrics) Claims(class Class, d claim.Decision, n int) { m.claims[class][d].Add(float64(n)) }
+
+// Deferred counts a claim that its gate held back.
+func (m *Metrics) Deferred(class Class) { m.deferred[class].Inc() }
 
 // BeyondHorizon counts a grant for an event whose record may already have expired.
 func (m *Metrics) BeyondHorizon(class Class) { m.beyond[class].Inc() }
@@ -150,6 +159,15 @@ func (m *Metrics) Transition(kind claim.TransitionKind, r *arbiter.Replied) {
 	if r.Lost {
 		m.lost.Inc()
 	}
+}
+
+// Save counts a save. One that asks for a release counts as a release.
+func (m *Metrics) Save(s *arbiter.Save, r *arbiter.Replied) {
+	if s.Release {
+		m.Transition(claim.Release, r)
+		return
+	}
+	m.saves[r.Status].Inc()
 }
 
 // Handler serves the metrics. Only the OpenMetrics format includes exemplars.

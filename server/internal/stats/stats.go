@@ -58,6 +58,10 @@ func (s *Sinks) Recorder(t *tenant.Tenant, now claim.Time) Recorder {
 // Decided records the decision on a claim of consumer c.
 func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answer) {
 	s, class := rec.sinks, ClassOf(rec.tenant, c, r)
+	if a.Decision == claim.Deferred { // a waiting event asks repeatedly, which is neither traffic to store nor a redelivery
+		s.Metrics.Deferred(class)
+		return
+	}
 	d, final := countedAs(r, a)
 	if !final {
 		return

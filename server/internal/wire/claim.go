@@ -44,6 +44,7 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 		return 0, fault.Invalid("recover_fence", limitRecoverFence)
 	}
 	r.Observed, r.HasAlternative = m.GetObserved(), m.GetHasAlternative()
+	r.Gate = v.gate(m.GetGate())
 	closed := m.GetOnUnavailable() == warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED || r.Recover != 0
 	if closed && c.OnUnavailable == tenant.FailOpen {
 		v.markFailClosed(r.Attempt)

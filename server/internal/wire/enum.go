@@ -13,7 +13,7 @@ var (
 		claim.Granted: warifuv1.Decision_DECISION_GRANTED, claim.Duplicate: warifuv1.Decision_DECISION_DUPLICATE,
 		claim.HeldByOther: warifuv1.Decision_DECISION_IN_PROGRESS, claim.Mismatch: warifuv1.Decision_DECISION_MISMATCH,
 		claim.Doubtful: warifuv1.Decision_DECISION_IN_DOUBT, claim.TooOld: warifuv1.Decision_DECISION_TOO_OLD,
-		claim.Unprotected: warifuv1.Decision_DECISION_UNPROTECTED,
+		claim.Unprotected: warifuv1.Decision_DECISION_UNPROTECTED, claim.Deferred: warifuv1.Decision_DECISION_DEFERRED,
 	}
 	takeovers = [...]warifuv1.Takeover{
 		claim.NoTakeover: warifuv1.Takeover_TAKEOVER_UNSPECIFIED, claim.LeaseLapsed: warifuv1.Takeover_TAKEOVER_LEASE_LAPSED,
@@ -53,7 +53,7 @@ func State(s claim.State) warifuv1.State { return Enum(states[:], s) }
 // Decision converts a decision.
 func Decision(d claim.Decision) warifuv1.Decision { return Enum(decisions[:], d) }
 
-// Status converts the status of a completion, extension or release.
+// Status converts the status of a completion, extension, release or save.
 func Status(s claim.Status) warifuv1.Status { return Enum(statuses[:], s) }
 
 // ParseState returns false unless s is a state that a stored record can have.

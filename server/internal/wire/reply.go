@@ -82,6 +82,7 @@ func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim
 	if a.ExpiresAt != 0 && a.ExpiresAt != claim.Never {
 		res.ExpiresAt = times.timestamp(a.ExpiresAt)
 	}
+	res.Progress = progressOf(a.Standing)
 	switch a.Decision {
 	case claim.Granted:
 		out.fillGrant(m, r, a, times)
@@ -97,6 +98,8 @@ func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim
 		if d := a.Doubt; d != nil {
 			res.Doubt = &warifuv1.Doubt{Fence: int64(d.Fence), Attempt: d.Attempt, Age: durationpb.New(d.Age)}
 		}
+	case claim.Deferred:
+		res.RetryAfter = res.Progress.GetDueIn()
 	case claim.Mismatch, claim.TooOld, claim.Unprotected, claim.Undecided, claim.AttemptEnded:
 	}
 }

@@ -73,6 +73,7 @@ type Validator struct {
 	consumer *tenant.Consumer
 	declared bool
 	basis    *claim.Basis
+	lastGate *claim.Gate
 	closed   map[claim.AttemptID]struct{} // attempts that asked to fail closed although their consumer fails open
 	grants   grants
 }
