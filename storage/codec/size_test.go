@@ -21,6 +21,7 @@ func TestRecordBytesCountsTheEncodedParts(t *testing.T) {
 		"bare":             {claim.Record{Key: k}, 0, base},
 		"one digest":       {claim.Record{Key: k, Digests: many[:1]}, 0, base + int64(len(AppendDigests(nil, many[:1])))},
 		"all digests":      {claim.Record{Key: k, Digests: many}, 0, base + int64(len(AppendDigests(nil, many)))},
+		"progress":         {claim.Record{Key: k, Progress: make([]byte, 30)}, 0, base + 30},
 		"empty completion": {claim.Record{Key: k, Completion: &claim.Completion{}}, 0, base + int64(len(AppendMetadata(nil, nil)))},
 		"completion": {
 			claim.Record{Key: k, Completion: &claim.Completion{ContentType: "text/plain", Metadata: pairs, Body: []byte("is not asked")}},

@@ -20,6 +20,7 @@ const (
 	flagCompletion
 	flagBodySeparate // the result body is stored under a separate key
 	flagHistory      // the record includes a history of attempts
+	flagProgress     // the record includes progress; only format 4 stores have it
 )
 
 // stateOffset locates a record's state, so that it can be read without decoding.
@@ -41,6 +42,9 @@ func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	if len(r.History) > 0 {
 		flags |= flagHistory
 	}
+	if len(r.Progress) > 0 {
+		flags |= flagProgress
+	}
 	dst = append(dst, recordFormat, flags, byte(r.State), codec.Takeover(r))
 	dst = append(dst, r.AttemptID[:]...)
 	dst = binary.AppendVarint(dst, r.Version)
@@ -50,6 +54,9 @@ func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	dst = codec.AppendDigests(dst, r.Digests)
 	if len(r.History) > 0 {
 		dst = codec.AppendBytes(dst, r.History)
+	}
+	if len(r.Progress) > 0 {
+		dst = codec.AppendBytes(dst, r.Progress)
 	}
 	if r.Completion != nil {
 		dst = appendCompletion(dst, r.Completion, separateBody)
@@ -97,9 +104,12 @@ func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bo
 	flags := value[1]
 	r.Key = key
 	d.head(r, value)
-	r.Digests, r.History = d.Digests(), nil
+	r.Digests, r.History, r.Progress = d.Digests(), nil, nil
 	if flags&flagHistory != 0 {
 		r.History = codec.Clone(d.Bytes())
+	}
+	if flags&flagProgress != 0 {
+		r.Progress = codec.Clone(d.Bytes())
 	}
 	if flags&flagCompletion != 0 {
 		r.Completion = d.completion(flags&flagBodySeparate != 0)
@@ -126,7 +136,7 @@ func isFirstVersion(value []byte) bool {
 	return version == 1
 }
 
-// summarize decodes a record except for its digests, history and completion. It does not allocate.
+// summarize decodes a record except for its digests, history, progress and completion. It does not allocate.
 func summarize(r *claim.Record, value []byte) error {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return errBadRecord

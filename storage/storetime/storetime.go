@@ -223,7 +223,8 @@ func TrustsClock(kind claim.SwapKind, from claim.State) bool {
 		return from != claim.Forgotten
 	case claim.PutInDoubt, claim.Retain, claim.Redate:
 		return true
-	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide:
+	case claim.NoSwap, claim.Renew, claim.RecordOwn, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide,
+		claim.SaveProgress:
 	}
 	return false
 }
