@@ -26,7 +26,7 @@ const (
 	// equals their number in the largest valid batch.
 	messagesMax = claim.BatchItemsMax * (1 + claim.DigestsMax + claim.MetadataMax)
 	// tokensMax bounds the objects and fields of a JSON request. The largest
-	// valid item has 57.
+	// valid item has 61.
 	tokensMax = claim.BatchItemsMax * 64
 )
 
@@ -59,16 +59,16 @@ func (c *binaryCodec) UnmarshalRead(ctx context.Context, src io.Reader, msg any)
 		return c.StableCodec.UnmarshalRead(ctx, src, msg)
 	}
 	data := buffered.Bytes() // avoids the standard codec's copy
-	fast, ok := msg.(generated)
 	s := schemas[reflect.TypeOf(msg)]
-	if !ok || s == nil {
+	if s == nil {
 		return proto.Unmarshal(data, into)
 	}
 	r := s.scan(data)
 	if r.messages > messagesMax {
 		return fault.Invalid("request", limitRequest)
 	}
-	if r.irregular {
+	fast, ok := msg.(generated)
+	if !ok || r.irregular {
 		return proto.Unmarshal(data, into)
 	}
 	proto.Reset(into)

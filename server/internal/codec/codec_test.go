@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/server/fault"
@@ -56,6 +57,8 @@ func TestBinaryRequestWithTooManySubmessagesIsRefused(t *testing.T) {
 		{"items at the bound", append(field(1, nil, messagesMax), pad...), &warifuv1.BatchClaimRequest{}, false},
 		{"completions", field(1, nil, messagesMax+1), &warifuv1.BatchCompleteRequest{}, true},
 		{"extensions", field(1, nil, messagesMax+1), &warifuv1.ExtendRequest{}, true},
+		{"saves", field(1, nil, messagesMax+1), &warifuv1.SaveRequest{}, true},
+		{"reported runs", field(1, nil, messagesMax+1), &warifuv1.ReconcileRequest{}, true},
 		{"digests of one claim", field(4, nil, messagesMax+1), &warifuv1.ClaimRequest{}, true},
 		{"digests of an item", field(1, field(4, nil, messagesMax), 1), &warifuv1.BatchClaimRequest{}, true},
 		{"digests spread", field(1, field(4, nil, 30), 500), &warifuv1.BatchClaimRequest{}, true},
@@ -134,10 +137,16 @@ func TestLargestValidBatchIsDecoded(t *testing.T) {
 // would escape the size limit.
 func TestEveryRepeatedMessageFieldOfARequestIsCounted(t *testing.T) {
 	t.Parallel()
-	for _, m := range []proto.Message{
-		&warifuv1.ClaimRequest{}, &warifuv1.BatchClaimRequest{}, &warifuv1.CompleteRequest{}, &warifuv1.BatchCompleteRequest{},
-		&warifuv1.ExtendRequest{}, &warifuv1.LookupRequest{}, &warifuv1.ReleaseRequest{}, &warifuv1.GetPolicyRequest{}, &warifuv1.ListClaimsRequest{},
-	} {
+	requests := []proto.Message{&warifuv1.ListClaimsRequest{}}
+	methods := warifuv1.File_warifu_v1_claim_proto.Services().ByName("ClaimService").Methods()
+	for i := range methods.Len() {
+		input, err := protoregistry.GlobalTypes.FindMessageByName(methods.Get(i).Input().FullName())
+		if err != nil {
+			t.Fatal(err)
+		}
+		requests = append(requests, input.New().Interface())
+	}
+	for _, m := range requests {
 		checkRepeatedFieldsCounted(t, m.ProtoReflect().Descriptor(), schemas[reflect.TypeOf(m)])
 	}
 }

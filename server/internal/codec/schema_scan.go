@@ -36,11 +36,11 @@ const (
 	kindMessage
 )
 
-// schemas covers the messages that have generated codecs.
+// schemas covers the messages that have generated codecs, and the other batch requests.
 var schemas = schemasOf(
 	&warifuv1.ClaimRequest{}, &warifuv1.ClaimResponse{}, &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimResponse{},
 	&warifuv1.CompleteRequest{}, &warifuv1.CompleteResponse{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.BatchCompleteResponse{},
-	&warifuv1.ExtendRequest{}, &warifuv1.ExtendResponse{},
+	&warifuv1.ExtendRequest{}, &warifuv1.ExtendResponse{}, &warifuv1.SaveRequest{}, &warifuv1.ReconcileRequest{},
 )
 
 func schemasOf(messages ...proto.Message) map[reflect.Type]*schema {
