@@ -122,7 +122,7 @@ func TestKeyChangesTakeEffectOnTheNextCall(t *testing.T) {
 var scopeOf = map[string]string{
 	"EraseEvent": "admin:tenant", "ExplainEvent": "read", "ListProblems": "read", "GetTraffic": "read",
 	"ListMonthlyUsage": "admin:platform", "GetInstallationStatus": "admin:platform",
-	"Claim": "claim", "BatchClaim": "claim", "Complete": "claim", "BatchComplete": "claim", "Extend": "claim", "Release": "claim",
+	"Claim": "claim", "BatchClaim": "claim", "Complete": "claim", "BatchComplete": "claim", "Extend": "claim", "Release": "claim", "Save": "claim",
 	"Reconcile": "claim", "GetPolicy": "claim", "Lookup": "read", "ListClaims": "read", "ResolveClaim": "resolve", "ForgetClaim": "resolve", "ResolveClaims": "resolve",
 	"AssignClaim": "resolve", "ListAssignments": "read", "ExportClaimFile": "read", "ResolveClaimFile": "resolve",
 	"GetWebhook": "admin:tenant", "PutWebhook": "admin:tenant", "DeleteWebhook": "admin:tenant", "TestWebhook": "admin:tenant",
@@ -209,9 +209,10 @@ func TestAnotherTenantsEventsLookAbsent(t *testing.T) {
 		"Complete": owner + `,"completion":{"outcome":"OUTCOME_SUCCEEDED"}}`,
 		"Release":  owner + "}",
 		"Extend":   `{"items":[` + owner + `}]}`,
+		"Save":     `{"items":[` + owner + `,"failure":{"release":true}}]}`,
 		"Claim":    fmt.Sprintf(`{"consumer":"orders","eventId":"%%","attemptId":%q}`, attemptA),
 	}
-	for _, method := range []string{"Lookup", "Complete", "Release", "Extend", "Claim"} {
+	for _, method := range []string{"Lookup", "Complete", "Release", "Extend", "Save", "Claim"} {
 		want := unusedResponse(method, calls[method])
 		for _, id := range []string{"live", "done", "released"} {
 			_, got := r.post("other", method, strings.ReplaceAll(calls[method], "%", id))

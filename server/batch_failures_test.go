@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,18 +16,22 @@ import (
 func failBatches(r *testServer, cause error) {
 	r.t.Helper()
 	claims, completions, extensions := &warifuv1.BatchClaimRequest{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.ExtendRequest{}
+	saves := &warifuv1.SaveRequest{}
 	for _, event := range []string{"", "a", "b", "c"} {
 		claims.Items = append(claims.Items, claimRequest(event, attemptA))
 		completions.Items = append(completions.Items, &warifuv1.CompleteRequest{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1, Completion: succeeded("r")})
 		extensions.Items = append(extensions.Items, &warifuv1.ExtendItem{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1})
+		saves.Items = append(saves.Items, &warifuv1.SaveItem{Consumer: "orders", EventId: event, AttemptId: attemptA, Fence: 1, Failure: retryInAnHour()})
 	}
 	r.injectFaults(failEveryCall(cause))
 	defer r.injectFaults(nil)
 	c, ctx := r.client("shop"), r.t.Context()
 	_, claimErr := c.BatchClaim(ctx, claims)
 	_, completeErr := c.BatchComplete(ctx, completions)
-	if _, err := c.Extend(ctx, extensions); err != nil || claimErr != nil || completeErr != nil {
-		r.t.Fatalf("batch calls failed as a whole: %v, %v, %v", claimErr, completeErr, err)
+	_, extendErr := c.Extend(ctx, extensions)
+	_, saveErr := c.Save(ctx, saves)
+	if err := errors.Join(claimErr, completeErr, extendErr, saveErr); err != nil {
+		r.t.Fatalf("batch calls failed as a whole: %v", err)
 	}
 }
 
@@ -34,7 +39,7 @@ func TestFailedItemsCountAsAFractionOfTheirCall(t *testing.T) {
 	t.Parallel()
 	r := newTestServer(t)
 	failBatches(r, storage.ErrUnavailable)
-	for _, method := range []string{"BatchClaim", "BatchComplete", "Extend"} {
+	for _, method := range []string{"BatchClaim", "BatchComplete", "Extend", "Save"} {
 		// Of each call's four items, three are unavailable and one is invalid.
 		for code, want := range map[string]float64{"unavailable": 0.75, "invalid_argument": 0.25} {
 			if got := metricValue(t, r, fmt.Sprintf("warifu_rpc_partial_failures_total{code=%q,method=%q}", code, method)); got != want {
@@ -68,7 +73,7 @@ func TestEveryCounterExistsBeforeItsFirstIncrease(t *testing.T) {
 	if len(after) > 0 || len(before) == 0 {
 		t.Errorf("%d series at the start, and %v appeared later; want none to appear", len(before), slices.Sorted(maps.Keys(after)))
 	}
-	if got := metricValue(t, in.testServer, "warifu_store_full_refused_total"); got != 9 { // three items in each of three batch calls
-		t.Errorf("%v items were refused for a full disk, want 9", got)
+	if got := metricValue(t, in.testServer, "warifu_store_full_refused_total"); got != 12 { // three items in each of four batch calls
+		t.Errorf("%v items were refused for a full disk, want 12", got)
 	}
 }

@@ -112,18 +112,20 @@ func emptyMux() http.Handler {
 }
 
 // This measures the HTTP handler without a network or a store: a single claim, the
-// same against an empty handler, and a batch of 256.
+// same against an empty handler, and a batch of 256 without and with gates.
 func BenchmarkHandler(b *testing.B) {
 	s, text, _ := benchServer(b, nullStore{})
 	one := &warifuv1.ClaimRequest{
 		Consumer: "orders", EventId: "order-00000000000000000001", AttemptId: fuzzAttempt,
 		Digests: []*warifuv1.Digest{{Scheme: "raw-sha256", Value: make([]byte, 32)}},
 	}
-	many := &warifuv1.BatchClaimRequest{}
+	many, gated := &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimRequest{}
 	for i := range 256 {
 		item := proto.CloneOf(one)
 		item.EventId = fmt.Sprintf("order-%020d", i)
-		many.Items = append(many.Items, item)
+		many.Items = append(many.Items, proto.CloneOf(item))
+		item.Gate = &warifuv1.Gate{}
+		gated.Items = append(gated.Items, item)
 	}
 	for _, row := range []struct {
 		name      string
@@ -135,6 +137,7 @@ func BenchmarkHandler(b *testing.B) {
 		{"claim", s.Handler(), warifuv1connect.ClaimServiceClaimProcedure, one, 1},
 		{"empty", emptyMux(), warifuv1connect.ClaimServiceClaimProcedure, one, 1},
 		{"batch", s.Handler(), warifuv1connect.ClaimServiceBatchClaimProcedure, many, 256},
+		{"gated", s.Handler(), warifuv1connect.ClaimServiceBatchClaimProcedure, gated, 256},
 	} {
 		body, err := proto.Marshal(row.message)
 		if err != nil {

@@ -151,7 +151,9 @@ func plantCanaries(m protoreflect.Message, all bool) {
 		f := m.Descriptor().Fields().Get(i)
 		switch f.Name() {
 		case "reason", "note", "assignee":
-			m.Set(f, protoreflect.ValueOfString(canaryReason))
+			if f.Kind() == protoreflect.StringKind { // a failure's note is bytes
+				m.Set(f, protoreflect.ValueOfString(canaryReason))
+			}
 		case "content_type":
 			m.Set(f, protoreflect.ValueOfString(canaryMeta+"/type"))
 		}

@@ -276,6 +276,9 @@ func TestOnlyFailOpenClaimsGoUnprotectedInAnOutage(t *testing.T) {
 			if err != nil || ext.GetResults()[0].GetError().GetInfo().GetReason() != row.reason {
 				t.Errorf("extend = %v, %v, want an item error %v", ext, err, row.reason)
 			}
+			if info := r.save("shop", saveItem(g, retryInAnHour())).GetError().GetInfo(); info.GetReason() != row.reason || info.GetNotApplied() != row.notApplied {
+				t.Errorf("save = %v, want an item error %v with not_applied = %v", info, row.reason, row.notApplied)
+			}
 			batch, err := c.BatchClaim(t.Context(), &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{
 				claimRequest("f", attemptA), {Consumer: "open", EventId: "g", AttemptId: attemptA},
 			}})

@@ -37,6 +37,9 @@ func TestClientDataNeverReachesLogsOrMetrics(t *testing.T) {
 		_, _ = c.BatchClaim(ctx, &warifuv1.BatchClaimRequest{Items: []*warifuv1.ClaimRequest{m, {EventId: canary}}})
 		_, _ = c.Lookup(ctx, &warifuv1.LookupRequest{Consumer: "orders", EventId: m.GetEventId()})
 		_, _ = c.Extend(ctx, &warifuv1.ExtendRequest{Items: []*warifuv1.ExtendItem{{EventId: canary}}})
+		_, _ = c.Save(ctx, &warifuv1.SaveRequest{Items: []*warifuv1.SaveItem{{
+			Consumer: "orders", EventId: m.GetEventId(), AttemptId: attemptA, Fence: g.GetFence(), Failure: &warifuv1.Failure{Note: []byte(canary)},
+		}}})
 		_, _ = c.Release(ctx, &warifuv1.ReleaseRequest{EventId: canary})
 		_, _ = r.adminClient("shop").ListClaims(ctx, &warifuv1.ListClaimsRequest{PageToken: canary})
 		r.post("shop", "Claim", `{"consumer":"orders","eventId":"`+canary+`","lease":"`+canary+`"}`)

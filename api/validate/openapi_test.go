@@ -124,6 +124,8 @@ func TestRealRequestsAndResponsesMatchTheDocument(t *testing.T) {
 	fence := granted["grant"].(map[string]any)["fence"].(string)
 	s.callAndValidate(t, v, claimService+"Claim", `{`+strings.Replace(attempt, "33d1", "33d2", 1)+`,"digests":[{"scheme":"sha256","value":"AAECAw=="}]}`, 200)
 	s.callAndValidate(t, v, claimService+"Extend", `{"items":[{`+attempt+`,"fence":"`+fence+`","lease":"60.5s"}]}`, 200)
+	s.callAndValidate(t, v, claimService+"Save", `{"items":[{`+attempt+`,"fence":"`+fence+`","failure":{"dueIn":"60s","note":"AQ==","release":true}}]}`, 200)
+	s.callAndValidate(t, v, claimService+"Claim", `{`+strings.Replace(attempt, "33d1", "33d2", 1)+`,"digests":[{"scheme":"sha256","value":"AAECAw=="}],"gate":{}}`, 200)
 	s.callAndValidate(t, v, claimService+"Complete", `{`+attempt+`,"fence":"`+fence+`","completion":{"outcome":"OUTCOME_SUCCEEDED","result":"cmVzZXJ2ZWQgMw==","metadata":{"a":"b"}}}`, 200)
 	s.callAndValidate(t, v, claimService+"BatchClaim", `{"items":[{`+strings.Replace(attempt, "33d1", "33d3", 1)+`},{"consumer":"?","eventId":"x"}]}`, 200)
 	s.callAndValidate(t, v, claimService+"Release", `{`+attempt+`,"fence":"`+fence+`"}`, 200)

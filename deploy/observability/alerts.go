@@ -24,7 +24,7 @@ type alert struct {
 }
 
 // served selects the RPC methods that count towards the availability objective.
-const served = `method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release"`
+const served = `method=~"Claim|BatchClaim|Complete|BatchComplete|Extend|Release|Save"`
 
 // failed selects the error codes that are the server's fault, not the caller's.
 const failed = `code=~"unavailable|internal|unknown|deadline_exceeded|data_loss|unimplemented"`

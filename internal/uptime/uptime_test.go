@@ -142,3 +142,24 @@ func TestEarlierLeasesGetGraceFromTheFirstRedeliveryAfterAHandover(t *testing.T)
 	start()
 	wantGrace("after the handover", "earlier", false)
 }
+
+func TestOnlyTheFailedSwapOfASaveCountsAsAnOutage(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[claim.SwapKind]bool{claim.SaveProgress: true, claim.TakeOver: false} {
+		clock := storagetest.NewClock(storagetest.Start)
+		tracker := New(storagetest.NewRegistryModel(clock.Now), slog.New(slog.DiscardHandler))
+		store := tracker.Wrap(storagetest.NewFaulty(storagetest.NewModel(clock.Now, time.Hour), func(context.Context, storagetest.Call) storagetest.Fault {
+			return storagetest.Fault{Before: storage.ErrUnavailable}
+		}))
+		for range 2 * Grace / heartbeatInterval {
+			if err := tracker.Heartbeat(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			_, _ = store.Replace(t.Context(), []claim.Swap{{Kind: kind}})
+			clock.Advance(heartbeatInterval)
+		}
+		if down := tracker.UpFor() < Grace; down != want {
+			t.Errorf("swap kind %d: up for %v, want an outage: %v", kind, tracker.UpFor(), want)
+		}
+	}
+}

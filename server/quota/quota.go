@@ -2,7 +2,7 @@
 // batch items, a fair share of concurrent calls, and level quotas. Level quotas cap retained keys
 // (records), stored bytes, live leases and claims in doubt.
 //
-// Complete, Extend and Release calls are charged but always admitted, because rejecting them would
+// Complete, Extend, Release and Save calls are charged but always admitted, because rejecting them would
 // cause duplicates. They can overdraw a rate limit by up to DebtMax.
 //
 // # Level quotas

@@ -14,8 +14,8 @@ type Call uint8
 const (
 	CallClaim Call = iota + 1 // includes Record
 	CallComplete
-	CallExtend // includes lease renewals by Do
-	CallRelease
+	CallExtend  // includes lease renewals by Do
+	CallRelease // includes the consumer loop's reports of failures
 	CallLookup
 	CallPolicy    // sent in the background
 	CallReconcile // sent in the background; also carries abandoned attempts

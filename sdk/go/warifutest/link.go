@@ -121,6 +121,7 @@ var callKinds = map[string]Call{
 	warifuv1connect.ClaimServiceBatchCompleteProcedure: CallComplete,
 	warifuv1connect.ClaimServiceExtendProcedure:        CallExtend,
 	warifuv1connect.ClaimServiceReleaseProcedure:       CallRelease,
+	warifuv1connect.ClaimServiceSaveProcedure:          CallRelease,
 	warifuv1connect.ClaimServiceReconcileProcedure:     CallReconcile,
 	warifuv1connect.ClaimServiceLookupProcedure:        CallLookup,
 	warifuv1connect.ClaimServiceGetPolicyProcedure:     CallPolicy,
