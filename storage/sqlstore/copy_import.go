@@ -83,7 +83,7 @@ func (s *Store) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.Rec
 	for pos, r := range rows {
 		cs.add(pos, r.Completion)
 	}
-	progress := make(byteas, len(rows)) // no record has any yet
+	progress := byteas(column(rows, func(r *claim.Record) []byte { return r.Progress }))
 	columns := append(recordColumns(k, rows), cs.outcome, cs.info, cs.inline, progress)
 	switch {
 	case s.dialect == Postgres && stream:

@@ -72,7 +72,7 @@ func (r *row) grant(rec *claim.Record) {
 	p.Window = orUsual(r, r.interval, usualWindow)
 	p.Retention, p.HoldMax = orUsual(r, r.interval, 2*p.Window), orUsual(r, r.interval, usualHoldMax)
 	p.ResultBytesMax = int32(orUsual(r, r.int8, usualResultBytesMax))
-	rec.History = r.bytes()
+	rec.History, rec.Progress = r.bytes(), r.bytes()
 	if rec.HoldUntil == claim.Never {
 		rec.HoldUntil = rec.ClaimedAt.Add(p.HoldMax)
 	}

@@ -1,6 +1,7 @@
 package sqlstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"time"
@@ -16,7 +17,7 @@ import (
 var swapKinds = []claim.SwapKind{
 	claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn,
 	claim.PutInDoubt, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide,
-	claim.Retain, claim.Redate,
+	claim.Retain, claim.Redate, claim.SaveProgress,
 }
 
 // Replace implements storage.Store, with one concurrent round trip per kind of swap.
@@ -76,7 +77,9 @@ func swapOutcomeKnown(sw *claim.Swap, rec *claim.Record) bool {
 	case claim.ResolveComplete:
 		return rec.Fence == sw.Fence && rec.State == claim.Completed && rec.Completion.Same(sw.Result)
 	case claim.ResolveRetry:
-		return rec.Fence == sw.Fence && rec.State == claim.Released
+		return rec.Fence == sw.Fence && rec.State == claim.Released && bytes.Equal(rec.Progress, sw.Progress)
+	case claim.SaveProgress:
+		return rec.Fence == sw.Fence && bytes.Equal(rec.Progress, sw.Progress)
 	case claim.Forget:
 		return rec.Fence == sw.Fence && rec.State == claim.Forgotten
 	case claim.Slide: // only extends the expiry, so the caller can return DUPLICATE either way
@@ -97,6 +100,8 @@ type swapArrays struct {
 	attempt        [][16]byte
 	digests        [][]byte
 	history        [][]byte
+	progress       [][]byte
+	release        []bool
 	lease          []time.Duration
 	window, retain []time.Duration
 	tenant         []int64
@@ -116,6 +121,7 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 		a.expected = append(a.expected, int16(cmp.Or(sw.Expected, claim.InDoubt)))
 		a.digests = append(a.digests, claimrow.AppendDigests(nil, sw.Digests))
 		a.history = append(a.history, sw.History)
+		a.progress, a.release = append(a.progress, sw.Progress), append(a.release, sw.Release)
 		a.window, a.retain = append(a.window, sw.Window), append(a.retain, sw.Retention)
 		g.completions.add(p, swapCompletion(sw))
 		if sw.Request != nil {
@@ -168,9 +174,14 @@ func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 		g.sql = sqlRedate
 	case claim.Retain:
 		g.sql, g.args = sqlRetain, append(g.args, a.window, a.retain)
+	case claim.SaveProgress:
+		g.sql, g.args = sqlSaveProgress, append(g.args, a.release)
 	case claim.NoSwap:
 	}
 	if kind.SetsHistory() {
 		g.args = append(g.args, a.history)
+	}
+	if kind.SetsProgress() {
+		g.args = append(g.args, a.progress)
 	}
 }

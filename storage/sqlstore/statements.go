@@ -39,6 +39,7 @@ var (
 	sqlPutInDoubt      = statement("put_in_doubt")
 	sqlResolveComplete = statement("resolve_complete")
 	sqlResolveRetry    = statement("resolve_retry")
+	sqlSaveProgress    = statement("save_progress")
 	sqlForget          = statement("forget")
 	sqlRedate          = statement("redate")
 	sqlSlide           = statement("slide")

@@ -90,7 +90,9 @@ func (r *row) tallied(rec *claim.Record) int64 {
 	if r.bad = r.bad || !ok; rec.State == claim.Completed {
 		rec.Completion = &c
 	}
-	return codec.RecordBytes(rec, outOfLine+r.int8())
+	inline := r.int8()
+	rec.Progress = r.bytes()
+	return codec.RecordBytes(rec, outOfLine+inline)
 }
 
 // tallyUnfinished counts only the records that are leased or in doubt, which have partial indexes.

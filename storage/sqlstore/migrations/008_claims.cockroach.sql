@@ -22,7 +22,7 @@
 --   retention          twice the redelivery window
 --
 -- lease_tenant is set, and ends_in_doubt may be true, only while the record is in progress.
--- progress is reserved for the crashes, retry schedule and steps of an unfinished record.
+-- progress is NULL unless an unfinished record has failed, crashed or been retried: see claim.Progress.
 CREATE TABLE IF NOT EXISTS claim_records (
   fence             INT8        NOT NULL,
   version           INT8,

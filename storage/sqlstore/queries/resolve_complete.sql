@@ -4,7 +4,7 @@ UPDATE claim_records AS c
 SET
   version = c.version + 1, state = 4, ended_at = t.dated, lease_tenant = NULL, ends_in_doubt = false,
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window),
-  outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history
+  outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history, progress = NULL
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,

@@ -2,13 +2,13 @@
 -- the next grant.
 UPDATE claim_records AS c
 SET
-  version = c.version + 1, state = 2, ended_at = t.dated, lease_tenant = NULL, ends_in_doubt = false, history = i.history,
+  version = c.version + 1, state = 2, ended_at = t.dated, lease_tenant = NULL, ends_in_doubt = false, history = i.history, progress = i.progress,
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window)
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
-  unnest($3::INT2[], $4::INT2[], $5::BYTEA[], $6::INT8[], $7::INT8[], $8::BYTEA[])
-    AS i (n, shard, key, fence, version, history)
+  unnest($3::INT2[], $4::INT2[], $5::BYTEA[], $6::INT8[], $7::INT8[], $8::BYTEA[], $9::BYTEA[])
+    AS i (n, shard, key, fence, version, history, progress)
 WHERE c.shard = i.shard AND c.key = i.key
-  AND c.fence = i.fence AND c.version = i.version AND c.state IN (1, 3)
+  AND c.fence = i.fence AND c.version = i.version AND c.state IN (1, 2, 3)
 RETURNING i.n

@@ -11,12 +11,13 @@ SET
   ends_in_doubt = i.outcome IS NULL AND (c.hold OR coalesce(coalesce(c.attempt, 1) + 1 >= c.attempts_max, false)),
   granted_at = t.dated, lease_until = t.dated + i.lease, hold_until = t.dated + greatest(c.hold_max, i.lease),
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, t.dated + i.lease + c.redelivery_window),
-  digests = i.digests, outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history
+  digests = i.digests, outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history,
+  progress = CASE WHEN i.outcome IS NULL THEN i.progress END
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,
-  unnest($3::INT2[], $4::INT2[], $5::BYTEA[], $6::INT8[], $7::INT8[], $8::INT8[], $9::UUID[], $10::BYTEA[], $11::INTERVAL[], $12::INT2[], $13::BYTEA[], $14::BYTEA[], $15::INT8[], $16::TEXT[], $17::BYTEA[])
-    AS i (n, shard, key, fence, version, tenant_id, attempt_id, digests, lease, outcome, result_info, result, recover_fence, holder_note, history)
+  unnest($3::INT2[], $4::INT2[], $5::BYTEA[], $6::INT8[], $7::INT8[], $8::INT8[], $9::UUID[], $10::BYTEA[], $11::INTERVAL[], $12::INT2[], $13::BYTEA[], $14::BYTEA[], $15::INT8[], $16::TEXT[], $17::BYTEA[], $18::BYTEA[])
+    AS i (n, shard, key, fence, version, tenant_id, attempt_id, digests, lease, outcome, result_info, result, recover_fence, holder_note, history, progress)
 WHERE c.shard = i.shard AND c.key = i.key
   AND c.fence = i.fence AND c.version = i.version
   AND (c.state = 2 OR (c.state = 1 AND c.lease_until <= t.at AND NOT c.ends_in_doubt)
