@@ -32,6 +32,7 @@ type attempt struct {
 	invocation *invocation // set instead of job when a Batch makes the call
 	message    Message     // a copy, because an abandoned handler may still read it
 	result     Attempt
+	ranBefore  bool // the handler has run earlier in this delivery
 	claim      delivery.Effect
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
@@ -66,7 +67,7 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 		return
 	}
 	in.At = time.Now()
-	a := &attempt{job: j, message: j.Message, claim: effect}
+	a := &attempt{job: j, message: j.Message, claim: effect, ranBefore: j.state.Ran}
 	a.message.attempt = a
 	e := j.event()
 	if !a.handle(ctx, &e) {

@@ -173,6 +173,10 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 	if done, ok := h.earlierCompletion(a, e, g); ok {
 		return done, nil
 	}
+	// A grant describes only the attempt before it. A release of an unused grant can hide an expired lease.
+	if a.job != nil && !a.ranBefore && g.Attempt > 2 {
+		g.Takeover = warifu.LeaseLapsed
+	}
 	run.grant = *g
 	defer func() { run.ran, run.cancelled = true, context.Cause(ctx) }()
 	return h.run(ctx, a, e, m, g)

@@ -57,8 +57,10 @@ func runWithEachHandler(t *testing.T, test func(r *loopTest, crash func(times in
 				return r.handle(ctx, m, warifu.Grant{})
 			})
 			test(r, func(times int) {
-				if _, err := consumer.AddAttempt(r.Context(), in, db, "orders", "a", times); err != nil {
-					r.Fatal(err)
+				for range times {
+					if err := consumer.CrashInInbox(r.Context(), in, db, "orders", "a"); err != nil {
+						r.Fatal(err)
+					}
 				}
 			})
 		})

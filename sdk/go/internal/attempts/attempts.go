@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
@@ -47,7 +48,7 @@ func (r Row[T]) Join(ctx context.Context) (found progress.Progress, err error) {
 
 // Save reports that the attempt with this number has failed.
 func (r Row[T]) Save(ctx context.Context, attempt int64, f *progress.Failure) error {
-	return r.update(ctx, func(s *state, now int64) bool { return s.fail(attempt, f, f.DueIn(), now) })
+	return r.update(ctx, func(s *state, now int64) bool { return s.fail(attempt, f, now) })
 }
 
 // Withdraw ends an attempt whose handler has not run.
@@ -71,14 +72,14 @@ func (r Row[T]) update(ctx context.Context, change func(s *state, now int64) boo
 	// The inbox has not validated the event ID yet, so it may not be valid text.
 	id := strings.ToValidUTF8(strings.ReplaceAll(r.EventID, "\x00", "\uFFFD"), "\uFFFD")
 	return r.transact(ctx, func(tx sqltx.Tx) (bool, error) {
-		var crashes, now int64
+		var crashes int64
 		var text string
 		row := tx.QueryRow(ctx, r.statement("lock", tx), r.key(), r.Inbox.Tenant(), r.Consumer+suffix, id, r.Inbox.Config().Retention.Microseconds())
-		if err := row.Scan(&crashes, &text, &now); err != nil {
+		if err := row.Scan(&crashes, &text); err != nil {
 			return false, err
 		}
 		s := decode(crashes, text)
-		if !change(&s, now) {
+		if !change(&s, time.Now().UnixMilli()) {
 			return false, nil
 		}
 		_, err := tx.Exec(ctx, r.statement("put", tx), r.key(), strconv.FormatInt(s.crashes, 10), s.encode())

@@ -12,7 +12,7 @@ import (
 // givenUp takes the place of the next run's time.
 const givenUp = -1
 
-// state is the content of a side row. Its times are Unix milliseconds of the database's clock.
+// state is the content of a side row. Its times are Unix milliseconds of the workers' clocks, as in the note.
 type state struct {
 	// crashes counts the attempts that have begun and not ended, including any that are running.
 	crashes int64
@@ -28,7 +28,7 @@ func (s *state) progress(now int64) progress.Progress {
 		Crashes: uint32(s.crashes), Attempt: uint32(s.attempt), GivenUp: s.notBefore == givenUp, Note: s.note, //nolint:gosec // small counts
 		Age: max(0, millis(now-s.at)), DueIn: max(0, millis(s.notBefore-now)),
 	}
-	if millis(s.at-now) > validate.EventTimeSkewMax { // it was written while the clock was ahead, which must not prolong a wait
+	if millis(s.at-now) > validate.EventTimeSkewMax { // it was written by a clock that was ahead, which must not prolong a wait
 		p.Age, p.DueIn = millis(now), 0
 	}
 	return p
@@ -54,11 +54,11 @@ func (s *state) begin(gate *progress.Claim, now int64) bool {
 }
 
 // fail applies a report, unless it is resent or a later attempt has begun. It reports whether it has.
-func (s *state) fail(attempt int64, f *progress.Failure, dueIn time.Duration, now int64) bool {
+func (s *state) fail(attempt int64, f *progress.Failure, now int64) bool {
 	if attempt != s.attempt || attempt == s.reported {
 		return false
 	}
-	*s = state{attempt: attempt, reported: attempt, at: now, notBefore: now + dueIn.Milliseconds(), note: f.Note}
+	*s = state{attempt: attempt, reported: attempt, at: now, notBefore: max(now, f.Due.UnixMilli()), note: f.Note}
 	if f.GiveUp {
 		s.notBefore = givenUp
 	}

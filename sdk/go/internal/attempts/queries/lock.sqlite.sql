@@ -6,4 +6,4 @@ SELECT ?1, ?2, ?3, ?4, '{}', 2, 0, '', '0', n.now, n.now + ?5 / 1000
 FROM (SELECT CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) AS now) AS n
 WHERE true
 ON CONFLICT (key_hash) DO UPDATE SET expires_at = excluded.expires_at
-RETURNING CAST(metadata AS INTEGER), content_type, expires_at - ?5 / 1000
+RETURNING CAST(metadata AS INTEGER), content_type
