@@ -157,7 +157,10 @@ export class MemoryServer extends Link {
     this.applyAction("resolve", consumer, eventId, (found, now) => resolvedDone(found, storedResultOf(done), now));
   }
 
-  /** Resolves an in-doubt or in-progress event as having had no effect, as an operator would. The next claim is granted. */
+  /**
+   * Resolves an unfinished event as having had no effect, as an operator would. This clears its crashes and its retry
+   * schedule, so the next claim is granted.
+   */
   resolveRetry(consumer: string, eventId: string): void {
     this.applyAction("resolve", consumer, eventId, resolvedRetry);
   }

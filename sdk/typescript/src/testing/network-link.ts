@@ -11,12 +11,13 @@ import { useConnect } from "../transport/rpc.js";
 /**
  * An operation that clients send. One request carries up to 500 concurrent claims, completions or extensions, and a
  * fault affects all of them. "claim" includes `record`, and "extend" includes the lease renewals of `do`. Clients
- * send "policy" and "reconcile" in the background.
+ * send "policy" and "reconcile" in the background. "save" is the consumer loop's report of a failed attempt. It can
+ * release the grant, so a fault on "release" affects it too.
  */
-export type Call = "claim" | "complete" | "extend" | "release" | "lookup" | "policy" | "reconcile";
+export type Call = "claim" | "complete" | "extend" | "release" | "save" | "lookup" | "policy" | "reconcile";
 
 const backgroundCalls: ReadonlySet<Call> = new Set(["policy", "reconcile"]);
-const foregroundCalls: readonly Call[] = ["claim", "complete", "extend", "release", "lookup"];
+const foregroundCalls: readonly Call[] = ["claim", "complete", "extend", "release", "save", "lookup"];
 const callByMethod: Readonly<Record<string, Call>> = {
   Claim: "claim",
   BatchClaim: "claim",
@@ -24,6 +25,7 @@ const callByMethod: Readonly<Record<string, Call>> = {
   BatchComplete: "complete",
   Extend: "extend",
   Release: "release",
+  Save: "save",
   Lookup: "lookup",
   GetPolicy: "policy",
   Reconcile: "reconcile",
@@ -73,7 +75,8 @@ class LinkFault implements Fault {
   /** Reports whether the fault applies to this request, and counts the hit. */
   consume(call: Call): boolean {
     const { calls, times } = this.spec;
-    if (calls.length > 0 ? !calls.includes(call) : times > 0 && backgroundCalls.has(call)) return false;
+    const selected = calls.includes(call) || (call === "save" && calls.includes("release"));
+    if (calls.length > 0 ? !selected : times > 0 && backgroundCalls.has(call)) return false;
     if (this.ended || (times > 0 && this.hits >= times)) return false;
     this.hits++;
     return true;

@@ -4,7 +4,8 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import type * as schema from "../gen/warifu/v1/claim_pb.js";
 import { type ActivePolicy, undeclaredWindowMax } from "./policy.js";
 import type { Answer } from "./rules/claims.js";
-import { type Found, type Micros, type StoredResult, effectiveState, expired } from "./rules/record.js";
+import { type Standing, reported, standingOf } from "./rules/progress.js";
+import { type Entry, type Found, type Micros, type StoredResult, effectiveState, expired } from "./rules/record.js";
 import type { Reply } from "./rules/transitions.js";
 import {
   Decision, OnLeaseLoss, OnTooOld, OnUnavailable, Outcome, ResultOmitted, State, Status, Takeover,
@@ -38,7 +39,8 @@ export function claimReply(
       const late = waited > 0 ? { waited: duration(waited) } : {};
       const times = recorded ? {} : { leaseRemaining: duration(answer.lease), ...late };
       const grant = { fence, attempt, attemptId, recorded, takeover: takeovers[answer.takeover], ...times };
-      return { ...reply, accepted: recorded, grant, ...expiry(answer.expiresAt) };
+      const progress = answer.standing && { progress: progressOf(answer.standing) };
+      return { ...reply, accepted: recorded, grant, ...progress, ...expiry(answer.expiresAt) };
     }
     case "DUPLICATE": {
       const result = answer.result === undefined ? {} : { result: stored(answer.result, answer.endedAt) };
@@ -47,6 +49,11 @@ export function claimReply(
     case "IN_PROGRESS": {
       const left = Math.ceil(Math.min(answer.left, retryAfterMax) / 1000) * 1000;
       return { ...reply, retryAfter: duration(left), ...expiry(answer.expiresAt) };
+    }
+    case "DEFERRED": {
+      const { standing } = answer;
+      const retry = standing.dueIn > 0 ? { retryAfter: duration(standing.dueIn) } : {};
+      return { ...reply, progress: progressOf(standing), ...retry, ...expiry(answer.expiresAt) };
     }
     case "IN_DOUBT": {
       const doubt = answer.doubt && { doubt: { ...answer.doubt, age: duration(answer.doubt.age) } };
@@ -59,15 +66,27 @@ export function claimReply(
   }
 }
 
-export function completeReply({ consumer, eventId }: EventRef, r: Reply): MessageInitShape<typeof schema.CompleteResponseSchema> {
-  const until = r.state === "IN_DOUBT" ? {} : expiry(r.expiresAt);
-  const accepted = r.status === "OK";
-  return { status: Status[r.status], state: State[r.state], consumer, eventId, accepted, protocolVersion, ...until };
+function progressOf({ age, dueIn, ...rest }: Standing): MessageInitShape<typeof schema.ProgressSchema> {
+  return { ...rest, age: duration(age), ...(dueIn > 0 ? { dueIn: duration(dueIn) } : {}) };
 }
 
-export function extendAnswer({ consumer, eventId }: EventRef, r: Reply): MessageInitShape<typeof schema.ExtendAnswerSchema> {
+/** Returns the fields that the responses to a completion, extension, release and save share. */
+export function ownerAnswer(
+  { consumer, eventId }: EventRef,
+  r: Pick<Reply, "status" | "state">,
+): EventRef & { readonly status: Status; readonly state: State } {
+  return { status: Status[r.status], state: State[r.state], consumer, eventId };
+}
+
+export function completeReply(event: EventRef, r: Reply): MessageInitShape<typeof schema.CompleteResponseSchema> {
+  const until = r.state === "IN_DOUBT" ? {} : expiry(r.expiresAt);
+  const accepted = r.status === "OK";
+  return { ...ownerAnswer(event, r), accepted, protocolVersion, ...until };
+}
+
+export function extendAnswer(event: EventRef, r: Reply): MessageInitShape<typeof schema.ExtendAnswerSchema> {
   const left = r.status === "OK" ? { leaseRemaining: duration(r.lease) } : {};
-  return { status: Status[r.status], state: State[r.state], consumer, eventId, ...left };
+  return { ...ownerAnswer(event, r), ...left };
 }
 
 /** Reports an expired record as absent, even if it has not been swept. */
@@ -89,7 +108,16 @@ export function recordReply(
     ...(state === "IN_DOUBT" ? {} : expiry(found.expiresAt)),
     ...(found.eventTime === undefined ? {} : { eventTime: timestamp(found.eventTime) }),
     ...(found.result === undefined ? {} : { result: stored(found.result, found.endedAt) }),
+    ...visibleProgress(found, now),
+    failed: state === "IN_PROGRESS" && reported(found),
   };
+}
+
+/** Shows the progress, without its note, only if the record has stored crashes or a schedule. */
+function visibleProgress(found: Entry, now: Micros): { readonly progress?: ReturnType<typeof progressOf> } {
+  const { crashes = 0, notBefore } = found.progress ?? {};
+  if (crashes === 0 && notBefore === undefined) return {};
+  return { progress: progressOf({ ...standingOf(found, now), note: new Uint8Array() }) };
 }
 
 export function policyReply(consumer: string, p: ActivePolicy): MessageInitShape<typeof schema.GetPolicyResponseSchema> {

@@ -8,16 +8,17 @@ import type { ServerClock } from "./clock.js";
 import { attemptEnded, canceled, invalid, keySeen, storeUnavailable, toServerError, unauthenticated } from "./errors.js";
 import type { ActivePolicy } from "./policy.js";
 import type { ClaimAnswer } from "./response.js";
-import { claimReply, completeReply, extendAnswer, policyReply, protocolVersion, recordReply } from "./response.js";
+import { claimReply, completeReply, extendAnswer, ownerAnswer, policyReply, protocolVersion, recordReply } from "./response.js";
 import { type Answer, type ClaimInput, claim } from "./rules/claims.js";
+import { save } from "./rules/progress.js";
 import { needsFinding, reconcile } from "./rules/reconcile.js";
 import { type Entry, type Micros, effectiveState, expired, live } from "./rules/record.js";
 import { type Reply, abandon, transition } from "./rules/transitions.js";
 import type { Store } from "./store.js";
-import { abandonedAttemptOf, checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
+import { abandonedAttemptOf, checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, parseSave, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
 import {
-  BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema,
-  Evidence, OnUnavailable, Settlement, State, Status,
+  BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema, SaveRequestSchema,
+  Evidence, OnUnavailable, Settlement, State,
 } from "../gen/warifu/v1/claim_pb.js";
 
 export interface ServiceContext {
@@ -63,8 +64,11 @@ export function serviceOf(server: ServiceContext): ServiceImpl<typeof ClaimServi
       checkEvent(m);
       const t = { kind: "RELEASE", ...parseOwner(m) } as const;
       const { reply } = server.store.change(m, (found, now) => transition(found, t, now));
-      const { consumer, eventId } = m;
-      return { status: Status[reply.status], state: State[reply.state], consumer, eventId, protocolVersion };
+      return { ...ownerAnswer(m, reply), protocolVersion };
+    }),
+    save: handle((m: pb.SaveRequest, call) => {
+      checkBatch(m.items, toBinary(SaveRequestSchema, m).length);
+      return { results: m.items.map((item, i) => itemOf("save", i, call, () => saveOne(server, item))), protocolVersion };
     }),
     reconcile: handle((m: pb.ReconcileRequest, call) => {
       checkBatch(m.items, toBinary(ReconcileRequestSchema, m).length);
@@ -204,6 +208,12 @@ function extendOne(server: ServiceContext, m: pb.ExtendItem): ReturnType<typeof 
   const policy = server.policy(m.consumer);
   const lease = Math.min(leaseOf(m.lease, policy), policy.leaseMax);
   return extendAnswer(m, server.store.change(m, (found, now) => transition(found, { kind: "EXTEND", ...owner, lease }, now)).reply);
+}
+
+function saveOne(server: ServiceContext, m: pb.SaveItem): ReturnType<typeof ownerAnswer> {
+  checkEvent(m);
+  const parsed = parseSave(m);
+  return ownerAnswer(m, server.store.change(m, (found, now) => save(found, parsed, now)).reply);
 }
 
 function reconcileOne(server: ServiceContext, m: pb.ReconcileItem): {

@@ -10,8 +10,10 @@ import type * as pb from "../gen/warifu/v1/claim_pb.js";
 import { Evidence, Outcome as WireOutcome, ResultOmitted } from "../gen/warifu/v1/claim_pb.js";
 import { ServerError, invalid } from "./errors.js";
 import { type ActivePolicy, termsFor, undeclaredWindowMax } from "./policy.js";
+import { termsOfEvent } from "./rules/bookkeeping.js";
 import type { ClaimInput } from "./rules/claims.js";
 import { insertBefore } from "./rules/event-age.js";
+import type { Save } from "./rules/progress.js";
 import { type Run, markUnprotected } from "./rules/reconcile.js";
 import { type Found, type Micros, type StoredResult, live, never } from "./rules/record.js";
 
@@ -21,8 +23,6 @@ const skewMax: Micros = 300 * second;
 export const resultBytesMax = 512 << 10;
 const batchBytesMax = 1 << 20;
 const uuid = "a non-nil UUID (36 characters or 32 hexadecimal digits)";
-/** The consumer loop's markers and verdicts have no effect, so they never go into doubt. */
-const bookkeepingId = /^warifu\/(crash|retry)\/[\da-f]{64}(\/[\da-z]+)?$/;
 
 export function checkEvent(m: { readonly consumer: string; readonly eventId: string }): void {
   checkConsumer(m.consumer);
@@ -53,13 +53,13 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
   const eventTime = eventTimeOf(m.eventTime, p, now);
   const record = m.record === undefined ? undefined : withinField("record", () => parseCompletion(m.record, p));
   const { sliding, acceptNoCommonScheme } = p;
-  const ordinary = termsFor(p, sourceWindow);
-  const terms = bookkeepingId.test(m.eventId) ? { ...ordinary, hold: false, attemptsMax: 0 } : ordinary;
+  const terms = termsOfEvent(m.eventId, termsFor(p, sourceWindow));
   return {
     attemptId, digests, lease, eventTime, record, terms, sliding, acceptNoCommonScheme,
     description: descriptionOf(m.historyOperation, m.historyReference),
     insertBefore: p.grantTooOld ? never : insertBefore(p.history, eventTime, p.skew),
     recoverFence: m.recoverFence,
+    gate: m.gate,
   };
 }
 
@@ -95,12 +95,22 @@ export function waitOf(wait: Duration | undefined): number {
   return micros / 1000;
 }
 
-/** Parses the attempt ID and fencing token of a completion, extension or release. */
+/** Parses the attempt ID and fencing token of a completion, extension, release or save. */
 export function parseOwner(m: { readonly attemptId: string; readonly fence: bigint }): { attemptId: string; fence: bigint } {
   const attemptId = attemptOf(m.attemptId);
   if (attemptId === undefined) throw invalid("attempt_id", uuid);
   if (m.fence <= 0n) throw invalid("fence", "the grant's fencing token, a positive integer");
   return { attemptId, fence: m.fence };
+}
+
+export function parseSave(m: pb.SaveItem): Save {
+  const owner = parseOwner(m);
+  if (m.failure === undefined) throw invalid("failure", "set");
+  const { dueIn, giveUp, note, release } = m.failure;
+  const delay = dueIn === undefined ? 0 : durationMicros(dueIn);
+  if (!(delay >= 0 && delay <= 400 * day)) throw invalid("failure.due_in", "0s-400d");
+  if (note.length > 128) throw invalid("failure.note", "at most 128 bytes");
+  return { ...owner, delay: giveUp ? never : Math.trunc(delay), note, release };
 }
 
 export function leaseOf(lease: Duration | undefined, p: ActivePolicy): Micros {

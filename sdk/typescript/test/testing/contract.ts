@@ -2,6 +2,7 @@
 
 import { describe, it } from "vitest";
 import { claimTests, operatorTests, ownerTests } from "./calls.js";
+import { progressTests } from "./progress.js";
 import { recoveryTests } from "./recovery.js";
 import { reconcileTests } from "./reconcile.js";
 import type { OnBoth } from "./fixtures.js";
@@ -23,5 +24,6 @@ export function contractTests(real: () => Subject): void {
   describe("owners", () => { ownerTests(onBoth); });
   describe("operators", () => { operatorTests(onBoth); });
   describe("recoveries", () => { recoveryTests(onBoth); });
+  describe("progress", () => { progressTests(onBoth); });
   describe("reconciliation", () => { reconcileTests(onBoth); });
 }

@@ -3,11 +3,12 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
 import { beforeAll, describe, expect, it } from "vitest";
-import type { ClaimRequestSchema, CompletionSchema, ReconcileItemSchema } from "../../src/gen/warifu/v1/claim_pb.js";
+import type { ClaimRequestSchema, CompletionSchema, FailureSchema, GateSchema, ReconcileItemSchema } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Decision, Evidence, Outcome, ResultOmitted, Settlement, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
 import { ErrorInfoSchema } from "../../src/gen/warifu/v1/error_pb.js";
 import fc from "../fast-check.js";
 import { soak } from "../soak.js";
+import { summaryOf } from "./progress.js";
 import type { RawClient } from "./raw.js";
 import type { Event } from "./fixtures.js";
 import { bytes, digest, attemptUuid, policies, seconds } from "./fixtures.js";
@@ -18,22 +19,47 @@ import { memorySubject, type Subject } from "./subject.js";
  * are indexes into `results`. A digest is written "scheme=value". "retry" and "forget" are operator actions.
  */
 type Op =
-  | { readonly op: "claim"; readonly attempt: number; readonly digests: readonly string[]; readonly record: number }
+  | { readonly op: "claim"; readonly attempt: number; readonly digests: readonly string[]; readonly record: number; readonly gate?: Gate }
+  | { readonly op: "save"; readonly attempt: number; readonly fence: number; readonly failure: MessageInitShape<typeof FailureSchema> }
   | { readonly op: "complete"; readonly attempt: number; readonly fence: number; readonly result: number }
   | { readonly op: "extend" | "release"; readonly attempt: number; readonly fence: number }
   | { readonly op: "reconcile"; readonly attempt: number; readonly ran: boolean; readonly digests: readonly string[] }
   | { readonly op: "retry" | "forget" };
+type Gate = MessageInitShape<typeof GateSchema>;
 
 const attempt = fc.integer({ min: 1, max: 3 });
 const fence = fc.integer({ min: 0, max: 3 });
 const digests = fc.constantFrom<readonly string[]>(["a=1"], ["a=1"], ["a=1", "b=1"], ["b=1"], ["a=2"], []);
+const gate = fc.constantFrom<Gate>({}, {}, { crashesMax: 1 }, { restart: true });
+const failure = fc.record({
+  dueIn: fc.constantFrom(seconds(0), seconds(600)), giveUp: fc.constantFrom(false, false, true),
+  note: fc.constantFrom(bytes(""), bytes("n")), release: fc.constantFrom(true, true, false),
+});
 const anyOp: fc.Arbitrary<Op> = fc.oneof(
   { weight: 4, arbitrary: fc.record({ op: fc.constant("claim"), attempt, digests, record: fc.integer({ min: 0, max: 3 }) }) },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant("claim"), attempt, digests, record: fc.integer({ min: 0, max: 1 }), gate }) },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant("save"), attempt, fence, failure }) },
   { weight: 3, arbitrary: fc.record({ op: fc.constant("complete"), attempt, fence, result: fc.integer({ min: 1, max: 3 }) }) },
   { weight: 3, arbitrary: fc.record({ op: fc.constantFrom("extend", "release"), attempt, fence }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("reconcile"), attempt, ran: fc.boolean(), digests }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constantFrom("retry", "forget") }) },
 );
+
+/** A gated claim and what follows it. Its owner has the latest fencing token, so that most saves are accepted. */
+const round: fc.Arbitrary<readonly Op[]> = attempt.chain((n) => {
+  const owner = { attempt: fc.constant(n), fence: fc.constant(Infinity) };
+  const claim = fc.record({ op: fc.constant("claim"), attempt: owner.attempt, digests: fc.constant([]), record: fc.constant(0), gate });
+  const next: fc.Arbitrary<Op> = fc.oneof(
+    { weight: 5, arbitrary: fc.record({ op: fc.constant("save"), ...owner, failure }) },
+    { weight: 2, arbitrary: fc.record({ op: fc.constant("release"), ...owner }) },
+    { weight: 2, arbitrary: fc.record({ op: fc.constantFrom("retry", "retry", "forget") }) },
+  );
+  return fc.tuple(claim, next, next);
+});
+const histories = {
+  "any calls": fc.array(anyOp, { minLength: 3, maxLength: 14 }),
+  "failing runs": fc.array(round, { minLength: 2, maxLength: 5 }).map((rounds) => rounds.flat()),
+};
 
 const results = [
   undefined,
@@ -61,10 +87,11 @@ export function differentialTests(real: () => Subject): void {
 }
 
 function historyTests(both: Both): void {
-  it.each(["plain", "lenient"] as const)("for the consumer %s", async (consumer) => {
+  const cases = [["plain", "any calls"], ["lenient", "any calls"], ["plain", "failing runs"]] as const;
+  it.each(cases)("for the consumer %s: %s", async (consumer, kind) => {
     let runs = 0;
     await fc.assert(
-      fc.property(fc.array(anyOp, { minLength: 3, maxLength: 14 }), async (ops) => {
+      fc.property(histories[kind], async (ops) => {
         const eventId = `${consumer}-${String(++runs)}-${String(Math.random())}`;
         const [a, b] = await Promise.all(both().map((s) => runHistory(s, { consumer, eventId }, ops)));
         expect(a).toEqual(b);
@@ -89,7 +116,7 @@ async function runHistory(s: Subject, event: Event, ops: readonly Op[]): Promise
   const { record: r } = await s.rpc.lookup(event);
   if (r === undefined) throw new Error("no record");
   const times = [r.leaseUntil, r.expiresAt, r.grantedAt, r.claimedAt].map((time) => time !== undefined);
-  const rest = [r.takeover, r.digestSchemes, resultOf(r.result), r.onLeaseLoss, times];
+  const rest = [r.takeover, r.digestSchemes, resultOf(r.result), r.onLeaseLoss, times, summaryOf(r.progress), r.failed];
   responses.push([State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
   return responses;
 }
@@ -109,11 +136,11 @@ async function applyOp(
       const record = results[op.record];
       const oneShot = record === undefined ? {} : { record };
       const r = await s.rpc.claim({
-        ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), ...oneShot,
+        ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), ...oneShot, ...(op.gate && { gate: op.gate }),
       });
       const { grant: g } = r;
       const grant = [g?.attempt, g?.takeover, g?.recorded, g?.attemptId, rank(g?.fence), roundedLease(g?.leaseRemaining)];
-      const rest = [resultOf(r.result), r.retryAfter !== undefined, r.expiresAt !== undefined];
+      const rest = [resultOf(r.result), r.retryAfter !== undefined, r.expiresAt !== undefined, summaryOf(r.progress)];
       return [Decision[r.decision], r.accepted, r.ownAttempt, grant, rest];
     }
     case "complete": {
@@ -129,6 +156,10 @@ async function applyOp(
     case "release": {
       const r = await s.rpc.release(owner(op));
       return [Status[r.status], State[r.state]];
+    }
+    case "save": {
+      const { results: [item] } = await s.rpc.save({ items: [{ ...owner(op), failure: op.failure }] });
+      return item;
     }
     case "reconcile": {
       const evidence = op.ran ? Evidence.RAN : Evidence.MAY_HAVE_RUN;
@@ -201,6 +232,8 @@ const runs = [
   { digests: [digest("")] }, { consumer: "strict" },
 ].map(runOf);
 
+const owners = [{ ...ok, fence: 0n }, { ...ok, fence: -1n }, { ...ok, fence: 1n, attemptId: "" }, { ...ok, eventId: "", fence: 1n }, { ...ok, consumer: "!", fence: 1n }];
+
 function requestTests(both: Both): void {
   const expectSameResponse = async (call: (rpc: RawClient) => Promise<unknown>): Promise<void> => {
     const [a, b] = await Promise.all(both().map((s) => call(s.rpc).catch((error: unknown) => errorOf(error))));
@@ -232,7 +265,6 @@ function requestTests(both: Both): void {
   });
 
   it("Release, Complete, Extend, Reconcile and Lookup", async () => {
-    const owners = [{ ...ok, fence: 0n }, { ...ok, fence: -1n }, { ...ok, fence: 1n, attemptId: "" }, { ...ok, eventId: "", fence: 1n }, { ...ok, consumer: "!", fence: 1n }];
     for (const owner of owners) {
       await expectSameResponse(async (rpc) => Status[(await rpc.release(owner)).status]);
       await expectSameResponse(
@@ -249,6 +281,19 @@ function requestTests(both: Both): void {
     await expectSameResponse((rpc) => rpc.lookup({ consumer: "", eventId: "e" }));
     await expectSameResponse((rpc) => rpc.lookup({ consumer: "plain", eventId: "nobody's" }));
     await expectSameResponse((rpc) => rpc.getPolicy({ consumer: "" }));
+  });
+
+  it("Save", async () => {
+    const day = 86_400;
+    const failures = [
+      {}, { dueIn: seconds(-1) }, { dueIn: seconds(400 * day) }, { dueIn: seconds(400 * day + 1) }, { dueIn: { seconds: 1n, nanos: -5 } },
+      { dueIn: seconds(-1), giveUp: true }, { note: new Uint8Array(128) }, { note: new Uint8Array(129) },
+    ];
+    const owner = { ...ok, fence: 1n };
+    const saves = [owner, ...owners, ...failures.map((f) => ({ ...owner, failure: f }))];
+    for (const batch of [saves, [], many(501, () => owner)]) {
+      await expectSameResponse(async (rpc) => items((await rpc.save({ items: batch })).results));
+    }
   });
 
   it.each(["plain", "hourly", "undeclared"])("the retention of a record of %s", async (consumer) => {

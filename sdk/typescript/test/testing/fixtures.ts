@@ -18,6 +18,7 @@ export const policies = {
   hold: { leaseMs, hold: true },
   capped: { leaseMs, attemptsMax: 1 },
   short: { leaseMs: 1000, leaseMaxMs: 2_000_000, holdMaxMs: 2_000_000, resultBytesMax: 10 },
+  brief: { leaseMs, leaseMaxMs: leaseMs, holdMaxMs: leaseMs },
   lenient: { leaseMs, acceptNoCommonScheme: true },
   strict: { digestRequired: true, eventTimeRequired: true, windowMs: 60_000 },
   hourly: { windowMs: 3_600_000 },

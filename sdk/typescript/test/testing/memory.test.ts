@@ -37,6 +37,15 @@ describe("fault injection", () => {
     expect([fault.hits, server.requests("complete"), server.requests("claim"), server.requests()]).toEqual([1, 2, 1, 3]);
   });
 
+  it.each(["save", "release"] as const)("a fault on %s affects a save", async (call) => {
+    const { server, rpc } = setup();
+    const fault = server.loseReplies(1, call);
+    const { grant } = await rpc.claim({ ...event, attemptId: ownAttemptId });
+    const items = [{ ...event, attemptId: ownAttemptId, fence: grant?.fence ?? 0n, failure: { release: true } }];
+    expect(await codeOf(rpc.save({ items }))).toBe("Unavailable");
+    expect([server.lookup("c", "e").state, fault.hits, server.requests("save"), server.requests()]).toEqual(["RELEASED", 1, 1, 2]);
+  });
+
   it("unavailable refuses the next n requests, or all of them if n is 0", async () => {
     const { server, rpc } = setup();
     server.unavailable(2);

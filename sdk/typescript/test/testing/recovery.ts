@@ -26,13 +26,27 @@ export function recoveryTests(onBoth: OnBoth): void {
   for (const consumer of ["hold", "capped"]) {
     onBoth(`the consumer loop's bookkeeping never goes into doubt: ${consumer}`, async (s) => {
       const hash = createHash("sha256").update(s.prefix).digest("hex");
-      const events = [`crash/${hash}`, `retry/${hash}/1`, `other/${hash}`].map((name) => ({ consumer, eventId: `warifu/${name}` }));
+      const names = [`crash/${hash}`, `retry/${hash}/1`, `reuse/${hash.slice(0, 32)}`, `other/${hash}`];
+      const events = names.map((name) => ({ consumer, eventId: `warifu/${name}` }));
       for (const event of events) await claimWithShortLease(s, event);
       await s.expireShortLease();
       const replies = await Promise.all(events.map((event) => s.rpc.claim({ ...event, attemptId: otherAttemptId })));
-      expect(replies.map((reply) => reply.decision)).toEqual([Decision.GRANTED, Decision.GRANTED, Decision.IN_DOUBT]);
+      expect(replies.map((reply) => reply.decision)).toEqual([Decision.GRANTED, Decision.GRANTED, Decision.GRANTED, Decision.IN_DOUBT]);
     });
   }
+
+  onBoth("only the election of the consumer loop has no limit on its hold", async (s) => {
+    const hash = createHash("sha256").update(s.prefix).digest("hex");
+    const leaseAfterExtending = async (name: string): Promise<bigint | undefined> => {
+      const owner = { consumer: "brief", eventId: `warifu/crash/${hash}/${name}`, attemptId: ownAttemptId };
+      const { fence } = await expectGrant(s, owner);
+      await s.expireShortLease();
+      const { results: [item] } = await s.rpc.extend({ items: [{ ...owner, fence }] });
+      return item?.result.case === "extend" ? item.result.value.leaseRemaining?.seconds : undefined;
+    };
+    expect(await leaseAfterExtending("active")).toBe(600n);
+    expect(await leaseAfterExtending("keyed")).toBeLessThan(600n);
+  });
 
   onBoth("the attempt cap stops a run but not a result", async (s) => {
     const event = { consumer: "capped", eventId: `${s.prefix}recovered` };

@@ -5,6 +5,7 @@
 
 import type { Description, Digest, Takeover } from "../../api/event.js";
 import { mergeDigests, mismatch } from "./digests.js";
+import { type Gate, type Standing, defers, progressPast, standingOf } from "./progress.js";
 import type { Entry, Found, Micros, StoredResult, Terms } from "./record.js";
 import { atCap, completed, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
 
@@ -18,6 +19,8 @@ export interface ClaimInput {
   readonly insertBefore: Micros;
   /** The fencing token of an attempt in doubt whose effect the caller has looked up. */
   readonly recoverFence?: bigint | undefined;
+  /** If set, it defers a takeover that comes too early or finds too many crashes. */
+  readonly gate?: Gate | undefined;
   readonly lease: Micros;
   readonly terms: Terms;
   readonly acceptNoCommonScheme: boolean;
@@ -39,6 +42,8 @@ export type Answer =
       /** The remaining lease. */
       readonly lease: Micros;
       readonly expiresAt: Micros;
+      /** Set if the record has progress. */
+      readonly standing: Standing | undefined;
     }
   | {
       readonly decision: "DUPLICATE";
@@ -48,6 +53,7 @@ export type Answer =
       readonly expiresAt: Micros;
     }
   | { readonly decision: "IN_PROGRESS"; readonly left: Micros; readonly expiresAt: Micros }
+  | { readonly decision: "DEFERRED"; readonly standing: Standing; readonly expiresAt: Micros }
   | { readonly decision: "MISMATCH" }
   | { readonly decision: "IN_DOUBT"; readonly doubt?: { readonly fence: bigint; readonly attempt: number; readonly age: Micros } }
   | { readonly decision: "TOO_OLD" }
@@ -86,7 +92,7 @@ function decide(found: Found, input: ClaimInput, now: Micros): Step {
     case "IN_DOUBT":
       return decideInDoubt(found, input, own, now);
     case "RELEASED":
-      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : { write: takenOver(found, input, now) };
+      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : takeOver(found, input, now);
     case "IN_PROGRESS":
       return inProgress(found, input, own, now);
   }
@@ -104,7 +110,7 @@ function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros):
     const doubtful = inDoubt(found, now);
     return { write: decideInDoubt(doubtful, input, own, now).write ?? doubtful };
   }
-  return { write: takenOver(found, input, now) };
+  return takeOver(found, input, now);
 }
 
 /** Lets another attempt recover the event. The attempt cap limits runs, so it does not stop a recorded result. */
@@ -112,7 +118,7 @@ function decideInDoubt(found: Entry, input: ClaimInput, own: boolean, now: Micro
   if (own) return { answer: { decision: "IN_DOUBT" } };
   const { fence, attempt } = found;
   const recovers = input.recoverFence === fence && (input.record !== undefined || !atCap(found));
-  if (recovers) return { write: takenOver(found, input, now) };
+  if (recovers) return takeOver(found, input, now);
   return { answer: { decision: "IN_DOUBT", doubt: { fence, attempt, age: Math.max(0, now - found.leaseUntil) } } };
 }
 
@@ -132,7 +138,8 @@ function replayed(found: Entry, input: ClaimInput, own: boolean, now: Micros): S
 function granted(entry: Entry, recorded: boolean, now: Micros): Answer {
   const { takeover, attempt, attemptId, fence, expiresAt } = entry;
   const lease = recorded ? 0 : entry.leaseUntil - now;
-  return { decision: "GRANTED", recorded, takeover, attempt, attemptId, fence, lease, expiresAt };
+  const standing = entry.progress && standingOf(entry, now);
+  return { decision: "GRANTED", recorded, takeover, attempt, attemptId, fence, lease, expiresAt, standing };
 }
 
 /** Creates a record. `floor` is the smallest fencing token allowed. */
@@ -158,6 +165,15 @@ function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
   // `client.record` claims and completes in one call. Extend the expiry between those two steps, so that the record
   // expires at the same time as it would after two separate calls.
   return completeIfRecording(extendExpiry(entry, now), input, now);
+}
+
+/** Grants the event to another attempt, unless the claim's gate defers it. A `record` call runs nothing, so it always passes. */
+function takeOver(found: Entry, input: ClaimInput, now: Micros): Step {
+  const { gate } = input;
+  if (gate === undefined || input.record !== undefined) return { write: takenOver(found, input, now) };
+  const standing = standingOf(found, now);
+  if (defers(gate, standing)) return { answer: { decision: "DEFERRED", standing, expiresAt: found.expiresAt } };
+  return { write: takenOver({ ...found, progress: progressPast(gate, found, now) }, input, now) };
 }
 
 /** Grants the next attempt. The record keeps its policy settings (`terms`), first claim time and event time. */

@@ -3,8 +3,9 @@
  * does not allow the action. All are idempotent.
  */
 
+import { holdsBack, progressAfterRetry } from "./progress.js";
 import type { Entry, Found, Micros, StoredResult } from "./record.js";
-import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
+import { completed, effectiveState, extendExpiry, live, sameResult, unfinished } from "./record.js";
 
 /** Completes an event that is in doubt. */
 export function resolvedDone(found: Found, result: StoredResult, now: Micros): Entry | undefined {
@@ -13,11 +14,11 @@ export function resolvedDone(found: Found, result: StoredResult, now: Micros): E
   return extendExpiry(completed(found, result, now), now);
 }
 
-/** Releases an event that is in progress or in doubt. */
+/** Releases an unfinished event, and clears its crashes and its schedule. */
 export function resolvedRetry(found: Found, now: Micros): Entry | undefined {
-  if (found?.state === "RELEASED") return found;
-  if (found?.state !== "IN_PROGRESS" && found?.state !== "IN_DOUBT") return undefined;
-  return extendExpiry({ ...found, state: "RELEASED", endedAt: now }, now);
+  if (found?.state === "RELEASED" && !holdsBack(found)) return found;
+  if (found === undefined || !unfinished(found)) return undefined;
+  return extendExpiry({ ...found, state: "RELEASED", endedAt: now, progress: progressAfterRetry(found) }, now);
 }
 
 /** Leaves a tombstone with the last attempt and fencing token, so that the attempt's delayed requests are rejected. */
@@ -26,6 +27,7 @@ export function forgotten(found: Found, now: Micros): Entry | undefined {
   if (found === undefined || live(found, now)) return undefined;
   const tombstone: Entry = {
     ...found, state: "FORGOTTEN", endedAt: now, result: undefined, digests: [], eventTime: undefined, description: undefined,
+    progress: undefined,
   };
   return extendExpiry(tombstone, now);
 }

@@ -43,6 +43,20 @@ export interface Terms {
   readonly resultBytesMax: number;
 }
 
+/** What an unfinished record keeps about its earlier grants. */
+export interface Progress {
+  /** The consecutive grants whose lease expired without a report. A gated takeover adds the grant that it replaces. */
+  readonly crashes: number;
+  /** The number of the latest attempt whose end is known, or 0. */
+  readonly reported: number;
+  /** When the latest failure was reported, or when the latest crashed lease ended. */
+  readonly at: Micros | undefined;
+  /** When the next run is due. It is `never` if the consumer has given the event up. */
+  readonly notBefore: Micros | undefined;
+  /** The holder's retry schedule, which is opaque. */
+  readonly note: Uint8Array;
+}
+
 export type StoredState = Exclude<State, "UNKNOWN" | "ABSENT">;
 
 export interface Entry {
@@ -69,6 +83,7 @@ export interface Entry {
   readonly terms: Terms;
   /** Set if the state is COMPLETED. */
   readonly result: StoredResult | undefined;
+  readonly progress?: Progress | undefined;
 }
 
 export type Found = Entry | undefined;
@@ -82,6 +97,10 @@ export function live(entry: Entry, now: Micros): boolean {
 
 export function lapsed(entry: Entry, now: Micros): boolean {
   return entry.state === "IN_PROGRESS" && now >= entry.leaseUntil;
+}
+
+export function unfinished({ state }: Entry): boolean {
+  return state === "IN_PROGRESS" || state === "RELEASED" || state === "IN_DOUBT";
 }
 
 /** Under HOLD, an expired lease counts as IN_DOUBT even before that state is written. */
@@ -122,5 +141,5 @@ export function extendExpiry(entry: Entry, now: Micros): Entry {
 }
 
 export function completed(entry: Entry, result: StoredResult, now: Micros): Entry {
-  return { ...entry, state: "COMPLETED", result, endedAt: now };
+  return { ...entry, state: "COMPLETED", result, endedAt: now, progress: undefined };
 }
