@@ -4,7 +4,7 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import type * as schema from "../gen/warifu/v1/claim_pb.js";
 import { type ActivePolicy, undeclaredWindowMax } from "./policy.js";
 import type { Answer } from "./rules/claims.js";
-import { type Standing, reported, standingOf } from "./rules/progress.js";
+import { type Standing, holdsBack, reported, standingOf } from "./rules/progress.js";
 import { type Entry, type Found, type Micros, type StoredResult, effectiveState, expired } from "./rules/record.js";
 import type { Reply } from "./rules/transitions.js";
 import {
@@ -115,8 +115,7 @@ export function recordReply(
 
 /** Shows the progress, without its note, only if the record has stored crashes or a schedule. */
 function visibleProgress(found: Entry, now: Micros): { readonly progress?: ReturnType<typeof progressOf> } {
-  const { crashes = 0, notBefore } = found.progress ?? {};
-  if (crashes === 0 && notBefore === undefined) return {};
+  if (!holdsBack(found)) return {};
   return { progress: progressOf({ ...standingOf(found, now), note: new Uint8Array() }) };
 }
 

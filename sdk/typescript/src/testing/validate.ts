@@ -107,9 +107,9 @@ export function parseSave(m: pb.SaveItem): Save {
   const owner = parseOwner(m);
   if (m.failure === undefined) throw invalid("failure", "set");
   const { dueIn, giveUp, note, release } = m.failure;
+  if (note.length > 128) throw invalid("failure.note", "at most 128 bytes");
   const delay = dueIn === undefined ? 0 : durationMicros(dueIn);
   if (!(delay >= 0 && delay <= 400 * day)) throw invalid("failure.due_in", "0s-400d");
-  if (note.length > 128) throw invalid("failure.note", "at most 128 bytes");
   return { ...owner, delay: giveUp ? never : Math.trunc(delay), note, release };
 }
 

@@ -288,6 +288,7 @@ function requestTests(both: Both): void {
     const failures = [
       {}, { dueIn: seconds(-1) }, { dueIn: seconds(400 * day) }, { dueIn: seconds(400 * day + 1) }, { dueIn: { seconds: 1n, nanos: -5 } },
       { dueIn: seconds(-1), giveUp: true }, { note: new Uint8Array(128) }, { note: new Uint8Array(129) },
+      { dueIn: seconds(-1), note: new Uint8Array(129) },
     ];
     const owner = { ...ok, fence: 1n };
     const saves = [owner, ...owners, ...failures.map((f) => ({ ...owner, failure: f }))];

@@ -110,7 +110,7 @@ function scheduleTests(onBoth: OnBoth): void {
     const next = await gatedClaim(s, event, 2);
     expect([next.decision, summaryOf(next.progress)]).toEqual([Decision.GRANTED, { crashes: 0, attempt: 2, givenUp: false, note: "schedule" }]);
     const { record } = await s.rpc.lookup(event);
-    expect([record?.failed, record?.progress]).toEqual([false, undefined]);
+    expect([record?.failed, summaryOf(record?.progress)]).toEqual([false, { crashes: 0, attempt: 2, givenUp: false, note: "" }]);
   });
 
   onBoth("an event that was given up waits for a restart", async (s) => {
