@@ -134,6 +134,9 @@ class Server(Process):
         flags = ["--url", self.url, "--api-key-file", self._admin_key, "--timeout", "60s", "-o", "json"]
         return json.loads(subprocess.check_output([setting("WARIFU_BINARY"), *args, *flags], env=ENV, timeout=TIMEOUT))
 
+    def admin_key(self):
+        return self._admin_key.read_text().strip()
+
     def new_key(self):
         return self.cli("keys", "create", "--scope", "claim", "--reason", "a worker", "--yes")
 
@@ -144,7 +147,7 @@ class Server(Process):
 
     def record(self, event):
         body = json.dumps({"consumer": event.consumer, "eventId": event.id})
-        _, answer = post(self.url, "Lookup", body, f"Bearer {self._admin_key.read_text().strip()}")
+        _, answer = post(self.url, "Lookup", body, f"Bearer {self.admin_key()}")
         return json.loads(answer).get("record", {})
 
     def state(self, event):

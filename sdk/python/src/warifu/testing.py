@@ -2,7 +2,8 @@
 
 import itertools
 import json
-from dataclasses import dataclass
+import time
+from dataclasses import dataclass, field, replace
 from typing import Self
 
 from warifu import _threads
@@ -10,6 +11,7 @@ from warifu._client import BaseClient
 from warifu._engine import Engine
 from warifu._errors import WarifuError
 from warifu._event import same_content
+from warifu._fake_progress import Progress, invalid_field
 from warifu._wire import Body, Message
 
 __all__ = ["FakeWarifu"]
@@ -21,7 +23,30 @@ class _Record:
     state: str = "RELEASED"
     fence: int = 0
     attempt: int = 0
+    attempt_id: str = ""
     result: object = None
+    lapsed_at: float | None = None  # when the lease of the latest grant expired, unless that grant has ended since
+    progress: Progress = field(default_factory=Progress)
+
+    @property
+    def api_state(self) -> str:
+        """The API shows an expired lease as in progress until the next grant."""
+        return "IN_PROGRESS" if self.state == "RELEASED" and self.lapsed_at is not None else self.state
+
+    @property
+    def reported(self) -> bool:
+        return self.progress.reported == self.attempt
+
+    @property
+    def standing(self) -> Progress:
+        """The stored progress, with the latest grant added if it has crashed."""
+        return self.progress if self.lapsed_at is None or self.reported else self.progress.with_crash(self.lapsed_at)
+
+    def release(self) -> None:
+        self.state, self.lapsed_at = "RELEASED", None
+
+    def complete(self, result: object) -> None:
+        self.state, self.lapsed_at, self.result, self.progress = "COMPLETED", None, result, Progress()
 
 
 class FakeWarifu:
@@ -53,6 +78,7 @@ class FakeWarifu:
             for record in self._records.values():
                 if record.state == "IN_PROGRESS":
                     record.state = "IN_DOUBT" if hold else "RELEASED"
+                    record.lapsed_at = time.monotonic()
 
     def call(self, method: str, body: str) -> Message:
         """The clients' transport. Tests need not call it."""
@@ -60,11 +86,17 @@ class FakeWarifu:
             raise WarifuError("UNAVAILABLE", "FakeWarifu.available is false")
         request, method = Message(json.loads(body)), method.removeprefix("Batch")
         if "items" in request.fields:
-            return Message({"results": [{method.lower(): self._respond(method, item)} for item in request.children("items")]})
+            return Message({"results": [self._item(method, i, item) for i, item in enumerate(request.children("items"))]})
         return Message(self._respond(method, request))
 
     def close(self) -> None:
         """There is no connection to close."""
+
+    def _item(self, method: str, index: int, item: Message) -> Body:
+        if method == "Save" and (name := invalid_field(item)):
+            info = {"reason": "REASON_INVALID_FIELD", "field": f"items[{index}].{name}", "notApplied": True}
+            return {"error": {"code": "invalid_argument", "message": f"{name} is invalid", "info": info}}
+        return {method.lower(): self._respond(method, item)}
 
     def _respond(self, method: str, request: Message) -> Body:
         with self._lock:
@@ -79,13 +111,21 @@ class FakeWarifu:
             digests = {digest.get("scheme", ""): digest.get("value", "") for digest in request.children("digests")}
             return self._claim(self._records.setdefault(key, _Record(digests)), digests, request)
         record = self._records.get(key)
-        if record is None or request.get("fence", "") != str(record.fence):
+        if method == "Lookup":
+            return {"record": _describe(record) if record else {"state": "ABSENT"}}
+        if record is None or (request.get("attemptId", ""), request.get("fence", "")) != (record.attempt_id, str(record.fence)):
             return {"status": "STALE", "state": self.state(*key)}
         if method == "Extend":
             return {"status": "OK" if record.state == "IN_PROGRESS" else "STALE", "leaseRemaining": "30s"}
-        record.state = "COMPLETED" if method == "Complete" else "RELEASED"
-        record.result = request.fields.get("completion")
-        return {"status": "OK", "state": record.state}
+        if method == "Complete":
+            record.complete(request.fields.get("completion"))
+        elif record.state == "COMPLETED":
+            return {"status": "STALE", "state": record.state}
+        elif method == "Save":
+            _save(record, request.child("failure"))
+        else:
+            record.release()
+        return {"status": "OK", "state": record.api_state}
 
     def _claim(self, record: _Record, digests: dict[str, str], request: Message) -> Body:
         if not same_content(record.digests, digests):
@@ -96,8 +136,37 @@ class FakeWarifu:
             return {"decision": "IN_PROGRESS"}
         if record.state == "IN_DOUBT" and request.get("recoverFence", "") != str(record.fence):
             return {"decision": "IN_DOUBT", "doubt": {"fence": str(record.fence), "age": "inf"}}
-        record.fence, record.result = next(self._fences), request.fields.get("record")
+        if "gate" in request.fields and "record" not in request.fields:
+            now = time.monotonic()
+            progress = record.standing.past(request.child("gate"), now)
+            if progress is None:
+                return {"decision": "DEFERRED", "progress": record.standing.message(record.attempt, now)}
+            record.progress = progress
+        return self._grant(record, request)
+
+    def _grant(self, record: _Record, request: Message) -> Body:
+        record.fence, record.attempt_id = next(self._fences), request.get("attemptId", "")
+        record.state, record.lapsed_at = "IN_PROGRESS", None
         record.attempt += 1
-        record.state = "COMPLETED" if record.result else "IN_PROGRESS"
+        if result := request.fields.get("record"):
+            record.complete(result)
         grant = {"fence": str(record.fence), "attempt": record.attempt, "leaseRemaining": "30s"}
-        return {"decision": "GRANTED", "grant": grant}
+        answer: Body = {"decision": "GRANTED", "grant": grant}
+        if record.progress != Progress():
+            answer["progress"] = record.progress.message(record.attempt, time.monotonic())
+        return answer
+
+
+def _save(record: _Record, failure: Message) -> None:
+    if record.reported:  # a grant fails only once, so a resent or delayed save undoes nothing
+        return
+    record.progress = Progress.after(failure, record.attempt, time.monotonic())
+    if failure.get("release", False):
+        record.release()
+
+
+def _describe(record: _Record) -> Body:
+    body: Body = {"state": record.api_state, "failed": record.api_state == "IN_PROGRESS" and record.reported}
+    if record.progress.holds_back:
+        body["progress"] = replace(record.standing, note="").message(record.attempt, time.monotonic())
+    return body
