@@ -14,21 +14,24 @@ type ListFilter struct {
 	AttemptsMin uint32
 	Outcomes    []claim.Outcome // if set, only completed records match
 	Reference   string
+	// NoBookkeeping skips the consumer loop's own records. See claim.IsBookkeeping.
+	NoBookkeeping bool
 }
 
 // IsZero reports whether the filter matches every record.
 func (f *ListFilter) IsZero() bool {
-	return !f.Unexpired && f.AgeMin == 0 && f.AttemptsMin == 0 && len(f.Outcomes) == 0 && f.Reference == ""
+	return !f.Unexpired && f.AgeMin == 0 && f.AttemptsMin == 0 && len(f.Outcomes) == 0 && f.Reference == "" && !f.NoBookkeeping
 }
 
 // Matches reports whether rec passes the filter at the given store time.
 func (f *ListFilter) Matches(rec *claim.Record, now claim.Time) bool {
 	return f.MayMatch(rec, now) &&
+		(!f.NoBookkeeping || !claim.IsBookkeeping(rec.Key.EventID)) &&
 		(len(f.Outcomes) == 0 || slices.Contains(f.Outcomes, rec.Completion.Outcome)) &&
 		(f.Reference == "" || rec.Description().Reference == f.Reference)
 }
 
-// MayMatch is the part of Matches that needs neither the record's completion nor its history.
+// MayMatch is the part of Matches that does not need the record's key, completion or history.
 func (f *ListFilter) MayMatch(rec *claim.Record, now claim.Time) bool {
 	return rec.Attempt >= f.AttemptsMin &&
 		(f.AgeMin == 0 || now.Sub(rec.ClaimedAt) >= f.AgeMin) &&

@@ -225,8 +225,8 @@ type TenantStep struct {
 	// LimitMax, if above Limit, allows Tally to examine up to that many records. A store may use it
 	// to spread a high cost per step, or ignore it. Purge ignores the field.
 	LimitMax int
-	// Unfinished makes Tally fill in only Counts.Live, Counts.InDoubt and InDoubtSince, without
-	// reading completed records. A store may then count all leases in the first step, even if they
+	// Unfinished makes Tally fill in only InDoubtSince and the counts Live, Bookkeeping and InDoubt,
+	// without reading completed records. A store may then count all leases in the first step, even if they
 	// exceed Limit. A record that changes during the tally may be counted twice. Purge ignores the
 	// field.
 	Unfinished bool
@@ -279,13 +279,22 @@ func (t *Tallied) Add(r *claim.Record, bytes int64) {
 
 // AddUnfinished counts a record only if it has an unexpired lease or is in doubt. Drivers use it in
 // place of Add when TenantStep.Unfinished is set.
-func (t *Tallied) AddUnfinished(consumer string, r *claim.Record) {
+func (t *Tallied) AddUnfinished(k *claim.Key, r *claim.Record) {
 	switch {
 	case r.Live(t.Now):
-		t.Counts[consumer] = t.Counts[consumer].Plus(Counts{Live: 1})
+		t.AddLive(k, 1)
 	case r.Effective(t.Now) == claim.InDoubt:
-		t.AddInDoubt(consumer, 1, r.LeaseUntil)
+		t.AddInDoubt(k.Consumer, 1, r.LeaseUntil)
 	}
+}
+
+// AddLive counts n unexpired leases of k's consumer. Only a bookkeeping record's key needs its event ID.
+func (t *Tallied) AddLive(k *claim.Key, n int64) {
+	c := Counts{Live: n}
+	if claim.IsBookkeeping(k.EventID) {
+		c.Bookkeeping = n
+	}
+	t.Counts[k.Consumer] = t.Counts[k.Consumer].Plus(c)
 }
 
 // AddInDoubt counts n records in doubt, the earliest of whose leases ended at since.
@@ -311,6 +320,9 @@ type Counts struct {
 	InDoubt   int64 // includes expired leases under HOLD; see claim.Record.Effective
 	Completed int64
 	Bytes     int64 // record sizes; see codec.RecordBytes
+	// Bookkeeping is the part of Live that the consumer loop holds for its own use. Only a tally with
+	// TenantStep.Unfinished counts it.
+	Bookkeeping int64
 }
 
 // Count adds a record of the given size, in its effective state at now.
@@ -340,6 +352,7 @@ func (c Counts) Plus(o Counts) Counts {
 	return Counts{
 		Keys: c.Keys + o.Keys, Live: c.Live + o.Live, Lapsed: c.Lapsed + o.Lapsed,
 		InDoubt: c.InDoubt + o.InDoubt, Completed: c.Completed + o.Completed, Bytes: c.Bytes + o.Bytes,
+		Bookkeeping: c.Bookkeeping + o.Bookkeeping,
 	}
 }
 

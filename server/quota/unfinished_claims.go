@@ -202,7 +202,7 @@ func (c *Census) countUnfinished(ctx context.Context, tenant claim.TenantID) err
 		total.InDoubt = max(total.InDoubt, e.mu.counters.counts.total(q.storeTime(began)).InDoubt)
 	}
 	endedMeanwhile := u.unmatched - before.unmatched
-	u.base = Counts{Live: total.Live - before.open - endedMeanwhile, InDoubt: total.InDoubt - before.doubts}
+	u.base = Counts{Live: total.Live - before.open - endedMeanwhile, InDoubt: total.InDoubt - before.doubts, Bookkeeping: total.Bookkeeping}
 	u.consumers, u.counted, u.adopted = count.consumers, true, before.generation
 	return nil
 }
@@ -228,7 +228,7 @@ func (c *Census) tallyUnfinished(ctx context.Context, tenant claim.TenantID) (un
 			if _, named := count.consumers[name]; !named && len(count.consumers) >= 2*ConsumersMax {
 				name = others
 			}
-			n := Counts{Live: counts.Live, InDoubt: counts.InDoubt}
+			n := Counts{Live: counts.Live, InDoubt: counts.InDoubt, Bookkeeping: counts.Bookkeeping}
 			count.consumers[name], count.total = count.consumers[name].plus(n), count.total.plus(n)
 		}
 		if step.Cursor = tallied.Cursor; step.Cursor == nil {

@@ -29,7 +29,12 @@ type Counts struct {
 	InDoubt   int64 `json:"in_doubt"`
 	Completed int64 `json:"completed"`
 	Bytes     int64 `json:"bytes"`
+	// Bookkeeping is as of the last count of unfinished claims, and is not stored.
+	Bookkeeping int64 `json:"-"`
 }
+
+// EventLeases returns the live leases without those that the consumer loop holds for its own use.
+func (c Counts) EventLeases() int64 { return max(c.Live-c.Bookkeeping, 0) }
 
 func (c Counts) plus(o Counts) Counts { return Counts(storage.Counts(c).Plus(storage.Counts(o))) }
 
@@ -151,6 +156,7 @@ func (q *Quotas) used(e *entry, now time.Duration) Counts {
 	c := e.mu.counters.total(q.storeTime(now))
 	c.Keys, c.Bytes = max(c.Keys, 0), max(c.Bytes, 0)
 	c.Live, c.InDoubt = max(e.mu.unfinished.live(now), 0), e.mu.unfinished.inDoubt()
+	c.Bookkeeping = e.mu.unfinished.base.Bookkeeping
 	return c
 }
 

@@ -68,7 +68,7 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep) (s
 	out.Now, _ = s.clock.now()
 	out.Cursor, err = s.walkUnfinished(ctx, lower, upper, step.Limit, func(key []byte, rec *claim.Record) (bool, error) {
 		k, err := parseRecordKey(key)
-		out.AddUnfinished(k.Consumer, rec)
+		out.AddUnfinished(&k, rec)
 		return false, err
 	})
 	if err == nil {

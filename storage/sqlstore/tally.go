@@ -117,9 +117,9 @@ func (s *Store) tallyUnfinished(ctx context.Context, step storage.TenantStep, ou
 	leases := query{
 		sql: sqlTallyLeases, args: []any{int64(step.Tenant), timestamp(out.Now.Add(-out.Lag))},
 		row: func(r row) error {
-			consumer := r.key().Consumer
-			out.Counts[consumer] = out.Counts[consumer].Plus(storage.Counts{Live: r.int8()})
-			out.AddInDoubt(consumer, r.int8(), r.time())
+			k := r.key()
+			out.AddLive(&k, r.int8())
+			out.AddInDoubt(k.Consumer, r.int8(), r.time())
 			return r.end()
 		},
 	}

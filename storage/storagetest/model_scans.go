@@ -37,7 +37,7 @@ func (m *Model) Tally(ctx context.Context, step storage.TenantStep) (storage.Tal
 	var err error
 	out.Cursor, out.Now, err = m.tenantStep(ctx, "tally", step, func(rec claim.Record, now claim.Time) {
 		if out.Now = now; step.Unfinished {
-			out.AddUnfinished(rec.Key.Consumer, &rec)
+			out.AddUnfinished(&rec.Key, &rec)
 		} else {
 			out.Add(&rec, recordBytes(&rec))
 		}

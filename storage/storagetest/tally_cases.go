@@ -60,6 +60,7 @@ var tallyCases = []testCase{
 			e.Fatalf("a bad cursor: error %v, want %v", err, storage.ErrCursor)
 		}
 	}},
+	{"tally/unfinished-tells-bookkeeping-apart", tallyBookkeeping},
 	{"tally/bytes", tallyBytes},
 	{"tally/steps-of-every-size", func(e *env) {
 		want := map[string]storage.Counts{}
@@ -115,6 +116,19 @@ func tallyOldestDoubt(e *env) {
 		if marked < 2 {
 			e.mustApply(e.replace(claim.NewSwap(claim.PutInDoubt, &held[marked], nil)))
 		}
+	}
+}
+
+// electionEvent is the ID of one of the consumer loop's bookkeeping records.
+var electionEvent = "warifu/crash/" + strings.Repeat("a0", 32) + "/active"
+
+func tallyBookkeeping(e *env) {
+	for _, event := range []string{"a", "b", "warifu/crash/mine", "x/" + electionEvent, electionEvent, "warifu/reuse/" + strings.Repeat("a0", 16)} {
+		e.granted(request(event, 1))
+	}
+	want := map[string]storage.Counts{key("a").Consumer: {Live: 6, Bookkeeping: 2}}
+	if got := e.tally(storage.TenantStep{Tenant: testTenant, Limit: 2, Unfinished: true}, func() {}); !maps.Equal(got, want) {
+		e.Fatalf("unfinished records = %+v, want %+v", got, want)
 	}
 }
 

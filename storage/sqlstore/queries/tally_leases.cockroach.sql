@@ -2,8 +2,9 @@
 -- in doubt. Other expired leases are not read: there may be any number of them. Each row starts
 -- with a key that ends after its consumer. It skips the leaseGap in $3 to $5, and reads tallyLag
 -- in the past.
+-- A key that may be a bookkeeping record's stays whole, so that claim.IsBookkeeping can decide.
 SELECT
-  substring(l.key FROM 1 FOR position('\x00'::BYTEA IN l.key)),
+  CASE WHEN position('warifu/'::BYTEA IN l.key) > 0 THEN l.key ELSE substring(l.key FROM 1 FOR position('\x00'::BYTEA IN l.key)) END,
   count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END), min(l.lease_until)
 FROM (
   SELECT c.key, c.lease_until

@@ -1,8 +1,9 @@
 -- Counts a tenant's live leases, and those that have expired under HOLD and are not yet written as
 -- in doubt. Other expired leases are not read: there may be any number of them. Each row starts
 -- with a key that ends after its consumer.
+-- A key that may be a bookkeeping record's stays whole, so that claim.IsBookkeeping can decide.
 SELECT
-  substring(l.key FROM 1 FOR position('\x00'::BYTEA IN l.key)),
+  CASE WHEN position('warifu/'::BYTEA IN l.key) > 0 THEN l.key ELSE substring(l.key FROM 1 FOR position('\x00'::BYTEA IN l.key)) END,
   count(CASE WHEN l.lease_until > $2::TIMESTAMPTZ THEN 1 END), count(CASE WHEN l.lease_until <= $2::TIMESTAMPTZ THEN 1 END), min(l.lease_until)
 FROM (
   SELECT c.key, c.lease_until
