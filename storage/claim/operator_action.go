@@ -54,7 +54,7 @@ func (v *Verb) alreadyApplied(rec *Record) bool {
 	case ResolveComplete:
 		return rec.State == Completed && rec.Completion.Same(v.Result)
 	case ResolveRetry:
-		return rec.State == Released && !rec.holdsBack()
+		return rec.State == Released && !rec.HoldsBack()
 	case Forget:
 		return rec.State == Forgotten
 	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain, Redate, SaveProgress:

@@ -128,8 +128,8 @@ func (r *Record) unfinished() bool {
 	return r.State == InProgress || r.State == Released || r.State == InDoubt
 }
 
-// holdsBack reports whether the stored progress has crashes or a schedule.
-func (r *Record) holdsBack() bool {
+// HoldsBack reports whether the stored progress has crashes or a schedule, which an operator's retry clears.
+func (r *Record) HoldsBack() bool {
 	p := DecodeProgress(r.Progress)
 	return p.Crashes > 0 || p.NotBefore != 0 || len(p.Note) > 0
 }

@@ -24,6 +24,7 @@ const (
 	StatusReleased
 	StatusLeaseExpired
 	StatusInterrupted // an operator ended its live lease
+	StatusFailed      // it reported a failure, and left its lease to expire
 )
 
 // Timeline is the decoded history of a record.
@@ -88,7 +89,9 @@ func (r *Record) retriedAt() Time {
 }
 
 func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {
-	switch {
+	switch p := DecodeProgress(r.Progress); {
+	case (r.State == InProgress || r.State == InDoubt) && p.Reported == r.Attempt:
+		return StatusFailed, p.At
 	case r.Live(now):
 		return StatusRunning, 0
 	case r.State == InProgress || r.State == InDoubt:

@@ -227,7 +227,7 @@ func (r *historyReader) entry() Entry {
 	e.Attempt, e.Status = uint32(r.varint()), AttemptStatus(r.varint()) //nolint:gosec // written from these types
 	e.EndedAt = Time(r.varint())
 	copy(e.AttemptID[:], r.bytes(uint64(len(e.AttemptID))))
-	if e.Caller = r.caller(); e.Status > StatusInterrupted {
+	if e.Caller = r.caller(); e.Status > StatusFailed {
 		r.fail()
 	}
 	return e
