@@ -111,7 +111,7 @@ func (a *Admin) consequence(ctx context.Context, t *registry.Tenant, consumer st
 			c.Notes = append(c.Notes, "this consumer is not counted separately, so the counts cover all such consumers together")
 		}
 	}
-	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.Live, counts.InDoubt
+	c.RetainedKeys, c.LiveLeases, c.InDoubt = counts.Keys, counts.EventLeases(), counts.InDoubt
 	c.CountedAt = optionalTimestamp(u.Report.Began)
 	return c
 }

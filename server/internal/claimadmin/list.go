@@ -138,13 +138,16 @@ func (s *Service) list(actor *wire.Actor, m *warifuv1.ListClaimsRequest) (listin
 	if !ok {
 		return listing{}, fault.Invalid("page_size", pagetoken.LimitSize)
 	}
-	return s.parseFilter(actor, "claims", m, limit)
+	l, f := s.parseFilter(actor, "claims", m, limit)
+	// A platform admin key cannot call Lookup, so it finds a record by giving its whole ID as the prefix.
+	l.Filter.NoBookkeeping = !claim.IsBookkeeping(l.Prefix)
+	return l, f
 }
 
 // parseFilter validates a filter and verifies its page token.
 func (s *Service) parseFilter(actor *wire.Actor, purpose string, m filter, limit int) (listing, *fault.Fault) {
 	l := listing{purpose: purpose, List: storage.List{Tenant: actor.Tenant.ID, Consumer: m.GetConsumer(), Prefix: m.GetEventIdPrefix(), Limit: limit}}
-	l.Filter.Unexpired = true
+	l.Filter.Unexpired, l.Filter.NoBookkeeping = true, true
 	if l.Consumer != "" && !tenant.ValidConsumer(l.Consumer) {
 		return l, fault.Invalid("consumer", wire.LimitConsumer)
 	}

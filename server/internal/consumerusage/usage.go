@@ -24,6 +24,8 @@ var errTooMany = errors.Join(storage.ErrUnavailable, errors.New("the tenant has 
 // Counts is what one or more consumers hold.
 type Counts struct {
 	Live, InDoubt int64
+	// EventLeases is Live without the leases that the consumer loop holds for its own use.
+	EventLeases int64
 	// OldestInDoubt is how long the oldest claim has been in doubt, or 0.
 	OldestInDoubt time.Duration
 	// Keys and Bytes are 0 for a consumer that package quota does not count separately.
@@ -33,6 +35,7 @@ type Counts struct {
 // Add adds other to c.
 func (c *Counts) Add(other Counts) {
 	c.Live, c.InDoubt, c.Keys, c.Bytes = c.Live+other.Live, c.InDoubt+other.InDoubt, c.Keys+other.Keys, c.Bytes+other.Bytes
+	c.EventLeases += other.EventLeases
 	c.OldestInDoubt = max(c.OldestInDoubt, other.OldestInDoubt)
 }
 
@@ -101,7 +104,7 @@ func (u *Usage) readUnfinished(ctx context.Context, store serialStore, id claim.
 			return err
 		}
 		for name, c := range tallied.Counts {
-			u.add(name, Counts{Live: c.Live, InDoubt: c.InDoubt})
+			u.add(name, Counts{Live: c.Live, EventLeases: c.Live - c.Bookkeeping, InDoubt: c.InDoubt})
 		}
 		for name, since := range tallied.InDoubtSince {
 			u.add(name, Counts{OldestInDoubt: tallied.Now.Sub(since)})

@@ -27,7 +27,7 @@ func (s *Service) prefixOverview(ctx context.Context, actor *wire.Actor) (*warif
 	sum := usage.Sum(own)
 	res := &warifuv1.GetOverviewResponse{
 		StartTime: timestamppb.New(report.Start), Until: timestamppb.New(report.End), Step: durationpb.New(report.Step), Decisions: report.Series(),
-		Standing: &warifuv1.Standing{RetainedKeys: sum.Keys, StoredBytes: sum.Bytes, LiveLeases: sum.Live, InDoubt: sum.InDoubt},
+		Standing: &warifuv1.Standing{RetainedKeys: sum.Keys, StoredBytes: sum.Bytes, LiveLeases: sum.EventLeases, InDoubt: sum.InDoubt},
 	}
 	if usage.CountedAt != 0 {
 		res.Standing.CountedAt = timestamppb.New(usage.CountedAt.Std())

@@ -18,7 +18,7 @@ const tenantRowsMax = 500
 // addUsage adds a tenant's usage to sum.
 func addUsage(sum *warifuv1.Standing, u *quota.Usage) {
 	sum.RetainedKeys += u.Keys
-	sum.LiveLeases += u.Live
+	sum.LiveLeases += u.EventLeases()
 	sum.InDoubt += u.InDoubt
 	sum.StoredBytes += u.Bytes
 	if u.Report != nil && (sum.GetCountedAt() == nil || u.Report.Began.Std().Before(sum.GetCountedAt().AsTime())) {

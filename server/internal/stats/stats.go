@@ -1,6 +1,7 @@
 // Package stats is the entry point for claim statistics. The claim service reports
 // each decision once, and this package passes it to every sink that counts it.
 // Reporting only updates memory, and no decision depends on the statistics.
+// They leave out the claims of bookkeeping events, which are not deliveries.
 package stats
 
 import (
@@ -9,7 +10,6 @@ import (
 	"github.com/warifu/warifu/server/internal/deliveries"
 	"github.com/warifu/warifu/server/internal/metrics"
 	"github.com/warifu/warifu/server/internal/traffic"
-	"github.com/warifu/warifu/server/internal/wire"
 	"github.com/warifu/warifu/server/overview"
 	"github.com/warifu/warifu/server/redelivery"
 	"github.com/warifu/warifu/server/repeats"
@@ -59,13 +59,10 @@ func (s *Sinks) Recorder(t *tenant.Tenant, now claim.Time) Recorder {
 func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answer) {
 	s, class := rec.sinks, ClassOf(rec.tenant, c, r)
 	d, final := countedAs(r, a)
-	if !final {
+	if !final || claim.IsBookkeeping(r.Key.EventID) {
 		return
 	}
 	rec.count(r.Key.Consumer, class, d)
-	if wire.IsElection(r.Key.EventID) { // a standby worker's endless claims are not redeliveries
-		return
-	}
 	if beyondHorizon(c, r, a, rec.now) {
 		s.Metrics.BeyondHorizon(class)
 	}

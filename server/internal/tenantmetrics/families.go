@@ -104,7 +104,7 @@ func (v *view) consumerGauges(counted []string) []*dto.MetricFamily {
 	for _, name := range slices.Sorted(maps.Keys(rows)) {
 		c, labels := rows[name], v.labels("consumer", name)
 		addGauge(inDoubt, labels, float64(c.InDoubt))
-		addGauge(leases, labels, float64(c.Live))
+		addGauge(leases, labels, float64(c.EventLeases))
 		if c.InDoubt == 0 || c.OldestInDoubt > 0 { // otherwise the age is unknown
 			addGauge(age, labels, c.OldestInDoubt.Seconds())
 		}
