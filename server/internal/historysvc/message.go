@@ -28,6 +28,7 @@ var attemptStatuses = [...]warifuv1.AttemptStatus{
 	claim.StatusReleased:     warifuv1.AttemptStatus_ATTEMPT_STATUS_RELEASED,
 	claim.StatusLeaseExpired: warifuv1.AttemptStatus_ATTEMPT_STATUS_LEASE_EXPIRED,
 	claim.StatusInterrupted:  warifuv1.AttemptStatus_ATTEMPT_STATUS_INTERRUPTED,
+	claim.StatusFailed:       warifuv1.AttemptStatus_ATTEMPT_STATUS_FAILED,
 }
 
 var operatorVerbs = [...]warifuv1.OperatorVerb{

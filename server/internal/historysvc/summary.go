@@ -11,7 +11,7 @@ import (
 
 // summary describes the event in a few sentences. It contains no client-supplied text.
 func (e *event) summary(t *claim.Timeline) string {
-	sentences := []string{e.stateSentence(t), causeSentence(&e.record, t)}
+	sentences := []string{e.stateSentence(t), e.crashSentence(), e.nextRunSentence(), causeSentence(&e.record, t)}
 	for _, d := range e.deliveries {
 		sentences = append(sentences, deliverySentence(&d), observedSentence(&d))
 	}
@@ -24,20 +24,14 @@ func (e *event) stateSentence(t *claim.Timeline) string {
 	case claim.Absent:
 		return "Warifu has no record of this event."
 	case claim.InProgress:
-		if r.Live(e.now) {
-			return fmt.Sprintf("Attempt %d is running.", r.Attempt)
-		}
-		if r.InGrace(e.now) {
-			return fmt.Sprintf("The lease of attempt %d expired during or just after an outage of Warifu. Its worker still has time to report.", r.Attempt)
-		}
-		if r.AtCap() {
-			return fmt.Sprintf("The lease of attempt %d expired, and the consumer allows no more attempts.", r.Attempt)
-		}
-		return fmt.Sprintf("The lease of attempt %d expired. The next delivery takes over.", r.Attempt)
+		return e.inProgressSentence()
 	case claim.InDoubt:
+		if t.Entries[len(t.Entries)-1].Status == claim.StatusFailed {
+			return fmt.Sprintf("Attempt %d failed, and may have had an effect. An operator must resolve the claim.", r.Attempt)
+		}
 		return fmt.Sprintf("The lease of attempt %d expired, and its outcome is unknown. An operator must resolve the claim.", r.Attempt)
 	case claim.Released:
-		return releasedSentence(r, t) + " The next delivery is granted."
+		return releasedSentence(r, t)
 	case claim.Forgotten:
 		return "An operator forgot the claim. The next delivery counts as a new event."
 	case claim.Completed:
@@ -46,12 +40,29 @@ func (e *event) stateSentence(t *claim.Timeline) string {
 	return ""
 }
 
+func (e *event) inProgressSentence() string {
+	r := &e.record
+	switch {
+	case r.Failed() && r.Live(e.now):
+		return fmt.Sprintf("Attempt %d has failed, and its lease is left to expire.", r.Attempt)
+	case r.Failed():
+		return fmt.Sprintf("Attempt %d has failed, and its lease has expired.", r.Attempt)
+	case r.Live(e.now):
+		return fmt.Sprintf("Attempt %d is running.", r.Attempt)
+	case r.InGrace(e.now):
+		return fmt.Sprintf("The lease of attempt %d expired during or just after an outage of Warifu. Its worker still has time to report.", r.Attempt)
+	}
+	return fmt.Sprintf("The lease of attempt %d expired.", r.Attempt)
+}
+
 func releasedSentence(r *claim.Record, t *claim.Timeline) string {
 	switch {
 	case lastVerb(t) == claim.ResolveRetry:
 		return fmt.Sprintf("An operator released attempt %d for a retry.", r.Attempt)
 	case r.Abandoned:
 		return fmt.Sprintf("Attempt %d never started, because its worker did not receive the grant.", r.Attempt)
+	case claim.DecodeProgress(r.Progress).NotBefore != 0:
+		return fmt.Sprintf("Attempt %d has failed, and released the claim.", r.Attempt)
 	case t.Partial:
 		return fmt.Sprintf("Attempt %d was released, by its worker or by an operator.", r.Attempt)
 	}
@@ -87,6 +98,8 @@ func resolvedWhen(r *claim.Record, t *claim.Timeline) string {
 	switch {
 	case retried, endedAs(claim.StatusReleased):
 		return fmt.Sprintf("after attempt %d was released", r.Attempt)
+	case endedAs(claim.StatusFailed):
+		return fmt.Sprintf("after attempt %d failed", r.Attempt)
 	case endedAs(claim.StatusInterrupted):
 		return fmt.Sprintf("while attempt %d was running", r.Attempt)
 	}
@@ -98,12 +111,17 @@ func lastVerb(t *claim.Timeline) claim.SwapKind { return t.Entries[len(t.Entries
 // causeSentence says why the latest attempt was granted, if it was not the first.
 func causeSentence(r *claim.Record, t *claim.Timeline) string {
 	var before claim.SwapKind
-	afterRelease := false
+	var previous claim.AttemptStatus
 	if i := slices.IndexFunc(t.Entries, func(e claim.Entry) bool { return e.Fence == r.Fence }); i > 0 {
-		before, afterRelease = t.Entries[i-1].Verb, t.Entries[i-1].Status == claim.StatusReleased && t.Entries[i-1].Attempt == r.Attempt-1
+		before = t.Entries[i-1].Verb
+		if t.Entries[i-1].Attempt == r.Attempt-1 {
+			previous = t.Entries[i-1].Status
+		}
 	}
 	switch {
-	case r.Takeover == claim.LeaseLapsed && afterRelease:
+	case previous == claim.StatusFailed:
+		return fmt.Sprintf("Attempt %d started after attempt %d failed.", r.Attempt, r.Attempt-1)
+	case r.Takeover == claim.LeaseLapsed && previous == claim.StatusReleased:
 		return fmt.Sprintf("Attempt %d took over after an earlier lease expired. Attempt %d never started.", r.Attempt, r.Attempt-1)
 	case r.Takeover == claim.LeaseLapsed:
 		return fmt.Sprintf("Attempt %d took over after the lease of attempt %d expired.", r.Attempt, r.Attempt-1)
@@ -138,7 +156,7 @@ func deliverySentence(d *deliveries.Entry) string {
 	case claim.Duplicate:
 		return subject + " skipped as DUPLICATE."
 	case claim.HeldByOther:
-		return subject + " told to wait for a running attempt (IN_PROGRESS)."
+		return subject + " told to wait for another attempt's lease (IN_PROGRESS)."
 	case claim.Mismatch:
 		return subject + " rejected as MISMATCH, because the ID was reused with different content."
 	case claim.Doubtful:

@@ -34,6 +34,12 @@ func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	if rec.EventTime != 0 {
 		out.EventTime = timestamp(rec.EventTime)
 	}
+	if rec.HoldsBack() {
+		standing := rec.Standing(now)
+		standing.Note = nil // only the holder of a grant reads it
+		out.Progress = progressOf(&standing)
+	}
+	out.Failed = state == claim.InProgress && rec.Failed()
 	if rec.Completion != nil {
 		out.Result = (&StoredReply{}).Fill(rec.Completion, rec.EndedAt)
 	}
