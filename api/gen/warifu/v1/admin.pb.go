@@ -37,6 +37,7 @@ const (
 	// The side effect happened. Duplicates receive the completion given in the request.
 	Resolution_RESOLUTION_COMPLETE Resolution = 1
 	// The side effect did not happen or is safe to repeat. The next claim is granted.
+	// It clears the event's crashes and its schedule, also if the claim is already RELEASED.
 	Resolution_RESOLUTION_RETRY Resolution = 2
 )
 
@@ -86,8 +87,9 @@ type BulkAction int32
 
 const (
 	BulkAction_BULK_ACTION_UNSPECIFIED BulkAction = 0
-	BulkAction_BULK_ACTION_RETRY       BulkAction = 1
-	BulkAction_BULK_ACTION_FORGET      BulkAction = 2
+	// As RESOLUTION_RETRY. A RELEASED claim matches only if it has crashes or a schedule.
+	BulkAction_BULK_ACTION_RETRY  BulkAction = 1
+	BulkAction_BULK_ACTION_FORGET BulkAction = 2
 	// Applies only to claims in doubt.
 	BulkAction_BULK_ACTION_COMPLETE BulkAction = 3
 )
@@ -268,7 +270,7 @@ type Consequence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of records that have not expired.
 	RetainedKeys int64 `protobuf:"varint,1,opt,name=retained_keys,json=retainedKeys,proto3" json:"retained_keys,omitempty"`
-	// How many of those records have an unexpired lease.
+	// How many of those records have an unexpired lease, without the consumer loop's bookkeeping records.
 	LiveLeases int64 `protobuf:"varint,2,opt,name=live_leases,json=liveLeases,proto3" json:"live_leases,omitempty"`
 	// How many of those records are in doubt.
 	InDoubt int64 `protobuf:"varint,3,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`

@@ -41,6 +41,8 @@ const (
 	AttemptStatus_ATTEMPT_STATUS_LEASE_EXPIRED AttemptStatus = 5
 	// An operator ended the attempt while its lease was active.
 	AttemptStatus_ATTEMPT_STATUS_INTERRUPTED AttemptStatus = 6
+	// The worker reported a failure, and left its lease to expire. This is not a crash.
+	AttemptStatus_ATTEMPT_STATUS_FAILED AttemptStatus = 7
 )
 
 // Enum value maps for AttemptStatus.
@@ -53,6 +55,7 @@ var (
 		4: "ATTEMPT_STATUS_RELEASED",
 		5: "ATTEMPT_STATUS_LEASE_EXPIRED",
 		6: "ATTEMPT_STATUS_INTERRUPTED",
+		7: "ATTEMPT_STATUS_FAILED",
 	}
 	AttemptStatus_value = map[string]int32{
 		"ATTEMPT_STATUS_UNSPECIFIED":   0,
@@ -62,6 +65,7 @@ var (
 		"ATTEMPT_STATUS_RELEASED":      4,
 		"ATTEMPT_STATUS_LEASE_EXPIRED": 5,
 		"ATTEMPT_STATUS_INTERRUPTED":   6,
+		"ATTEMPT_STATUS_FAILED":        7,
 	}
 )
 
@@ -895,7 +899,7 @@ const file_warifu_v1_history_proto_rawDesc = "" +
 	"\x06caller\x18\x04 \x01(\v2\x11.warifu.v1.CallerR\x06caller\x129\n" +
 	"\n" +
 	"event_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\teventTime\x12%\n" +
-	"\x0eobserved_count\x18\x06 \x01(\x03R\robservedCount*\xe5\x01\n" +
+	"\x0eobserved_count\x18\x06 \x01(\x03R\robservedCount*\x80\x02\n" +
 	"\rAttemptStatus\x12\x1e\n" +
 	"\x1aATTEMPT_STATUS_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ATTEMPT_STATUS_RUNNING\x10\x01\x12\x1c\n" +
@@ -903,7 +907,8 @@ const file_warifu_v1_history_proto_rawDesc = "" +
 	"\x17ATTEMPT_STATUS_REJECTED\x10\x03\x12\x1b\n" +
 	"\x17ATTEMPT_STATUS_RELEASED\x10\x04\x12 \n" +
 	"\x1cATTEMPT_STATUS_LEASE_EXPIRED\x10\x05\x12\x1e\n" +
-	"\x1aATTEMPT_STATUS_INTERRUPTED\x10\x06*|\n" +
+	"\x1aATTEMPT_STATUS_INTERRUPTED\x10\x06\x12\x19\n" +
+	"\x15ATTEMPT_STATUS_FAILED\x10\a*|\n" +
 	"\fOperatorVerb\x12\x1d\n" +
 	"\x19OPERATOR_VERB_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16OPERATOR_VERB_COMPLETE\x10\x01\x12\x17\n" +

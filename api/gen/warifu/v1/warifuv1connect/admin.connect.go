@@ -146,7 +146,8 @@ var (
 // ClaimAdminServiceClient is a client for the warifu.v1.ClaimAdminService service.
 type ClaimAdminServiceClient interface {
 	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
-	// returns result bodies. Scope: read.
+	// returns result bodies. It leaves out the consumer loop's bookkeeping records, unless
+	// event_id_prefix is the whole ID of one. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
 	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
 	// granted. Scope: resolve.
@@ -155,7 +156,8 @@ type ClaimAdminServiceClient interface {
 	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
 	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
-	// filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
+	// filter, or exactly those that a dry run returned. Each call handles one page. A filter
+	// never matches the consumer loop's bookkeeping records. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
 	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
 	// not change, and the assignment expires after 30 days. Scope: resolve.
@@ -173,7 +175,8 @@ func NewClaimAdminServiceClient(client *connect.Client) ClaimAdminServiceClient 
 // ClaimAdminServiceHandler is an implementation of the warifu.v1.ClaimAdminService service.
 type ClaimAdminServiceHandler interface {
 	// ListClaims lists the tenant's records, ordered by consumer and event ID. It never
-	// returns result bodies. Scope: read.
+	// returns result bodies. It leaves out the consumer loop's bookkeeping records, unless
+	// event_id_prefix is the whole ID of one. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
 	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
 	// granted. Scope: resolve.
@@ -182,7 +185,8 @@ type ClaimAdminServiceHandler interface {
 	// granted. The fencing token is retained. Scope: resolve.
 	ForgetClaim(context.Context, *v1.ForgetClaimRequest) (*v1.ForgetClaimResponse, error)
 	// ResolveClaims completes, releases or forgets the claims of a consumer that match a
-	// filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
+	// filter, or exactly those that a dry run returned. Each call handles one page. A filter
+	// never matches the consumer loop's bookkeeping records. Scope: resolve.
 	ResolveClaims(context.Context, *v1.ResolveClaimsRequest) (*v1.ResolveClaimsResponse, error)
 	// AssignClaim records who is investigating an in-doubt claim. The claim itself does
 	// not change, and the assignment expires after 30 days. Scope: resolve.

@@ -81,7 +81,7 @@ export type Consequence = Message<"warifu.v1.Consequence"> & {
   retainedKeys: bigint;
 
   /**
-   * How many of those records have an unexpired lease.
+   * How many of those records have an unexpired lease, without the consumer loop's bookkeeping records.
    *
    * @generated from field: int64 live_leases = 2;
    */
@@ -2026,6 +2026,7 @@ export enum Resolution {
 
   /**
    * The side effect did not happen or is safe to repeat. The next claim is granted.
+   * It clears the event's crashes and its schedule, also if the claim is already RELEASED.
    *
    * @generated from enum value: RESOLUTION_RETRY = 2;
    */
@@ -2050,6 +2051,8 @@ export enum BulkAction {
   UNSPECIFIED = 0,
 
   /**
+   * As RESOLUTION_RETRY. A RELEASED claim matches only if it has crashes or a schedule.
+   *
    * @generated from enum value: BULK_ACTION_RETRY = 1;
    */
   RETRY = 1,
@@ -2113,7 +2116,8 @@ export const FindingStateSchema: GenEnum<FindingState> = /*@__PURE__*/
 export const ClaimAdminService: GenService<{
   /**
    * ListClaims lists the tenant's records, ordered by consumer and event ID. It never
-   * returns result bodies. Scope: read.
+   * returns result bodies. It leaves out the consumer loop's bookkeeping records, unless
+   * event_id_prefix is the whole ID of one. Scope: read.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ListClaims
    */
@@ -2146,7 +2150,8 @@ export const ClaimAdminService: GenService<{
   },
   /**
    * ResolveClaims completes, releases or forgets the claims of a consumer that match a
-   * filter, or exactly those that a dry run returned. Each call handles one page. Scope: resolve.
+   * filter, or exactly those that a dry run returned. Each call handles one page. A filter
+   * never matches the consumer loop's bookkeeping records. Scope: resolve.
    *
    * @generated from rpc warifu.v1.ClaimAdminService.ResolveClaims
    */
