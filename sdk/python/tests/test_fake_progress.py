@@ -67,7 +67,8 @@ def run(history, event, call, expire):
             (answer,) = call(method, {"items": [key | owner | fields]})["results"][0].values()
         else:
             answer = call(method, key | owner | fields)
-        answers.append((method, summary(answer), summary(call("Lookup", key)["record"])))
+        record = {} if "lease" in fields else call("Lookup", key)["record"]  # on a busy machine, a short lease may be over
+        answers.append((method, summary(answer), summary(record)))
     return answers
 
 

@@ -136,7 +136,8 @@ async function applyOp(
       const record = results[op.record];
       const oneShot = record === undefined ? {} : { record };
       const r = await s.rpc.claim({
-        ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), ...oneShot, ...(op.gate && { gate: op.gate }),
+        ...event, attemptId: attemptUuid(op.attempt), digests: parseDigests(op.digests), ...oneShot,
+        ...(op.gate && { gate: op.gate }),
       });
       const { grant: g } = r;
       const grant = [g?.attempt, g?.takeover, g?.recorded, g?.attemptId, rank(g?.fence), roundedLease(g?.leaseRemaining)];
@@ -286,9 +287,9 @@ function requestTests(both: Both): void {
   it("Save", async () => {
     const day = 86_400;
     const failures = [
-      {}, { dueIn: seconds(-1) }, { dueIn: seconds(400 * day) }, { dueIn: seconds(400 * day + 1) }, { dueIn: { seconds: 1n, nanos: -5 } },
+      {}, { dueIn: seconds(-1) }, { dueIn: seconds(400 * day) }, { dueIn: seconds(400 * day + 1) },
       { dueIn: seconds(-1), giveUp: true }, { note: new Uint8Array(128) }, { note: new Uint8Array(129) },
-      { dueIn: seconds(-1), note: new Uint8Array(129) },
+      { dueIn: seconds(-1), note: new Uint8Array(129) }, { dueIn: { seconds: 1n, nanos: -5 } },
     ];
     const owner = { ...ok, fence: 1n };
     const saves = [owner, ...owners, ...failures.map((f) => ({ ...owner, failure: f }))];

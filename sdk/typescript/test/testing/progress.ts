@@ -9,6 +9,9 @@ import {
 } from "./fixtures.js";
 import type { Subject } from "./subject.js";
 
+type Gate = MessageInitShape<typeof GateSchema>;
+type Failure = MessageInitShape<typeof FailureSchema>;
+
 interface Owner extends Event {
   readonly attemptId: string;
   readonly fence: bigint;
@@ -18,12 +21,12 @@ const note = bytes("schedule");
 const inTenMinutes = { dueIn: seconds(600), note };
 const shortLease = { lease: seconds(1) };
 
-function gatedClaim(s: Subject, event: Event, attempt: number, gate: MessageInitShape<typeof GateSchema> = {}): Promise<ClaimResponse> {
+function gatedClaim(s: Subject, event: Event, attempt: number, gate: Gate = {}): Promise<ClaimResponse> {
   return s.rpc.claim({ ...event, attemptId: attemptUuid(attempt), gate });
 }
 
 /** Returns the save's status and the event's state after it. */
-async function save(s: Subject, owner: Owner, failure: MessageInitShape<typeof FailureSchema>): Promise<readonly [Status, State]> {
+async function save(s: Subject, owner: Owner, failure: Failure): Promise<readonly [Status, State]> {
   const { results: [item] } = await s.rpc.save({ items: [{ ...owner, failure }] });
   if (item?.result.case !== "save") throw new Error("the save was refused");
   return [item.result.value.status, item.result.value.state];
@@ -61,7 +64,8 @@ function crashTests(onBoth: OnBoth): void {
     expect((await s.rpc.lookup(event)).record?.progress).toBeUndefined();
     await expectGrant(s, { ...event, attemptId: attemptUuid(2), gate: { crashesMax: 1 }, ...shortLease });
     await s.expireShortLease();
-    expect(await gatedClaim(s, event, 3, { crashesMax: 1 })).toMatchObject({ decision: Decision.DEFERRED, progress: { crashes: 2 } });
+    const twice = await gatedClaim(s, event, 3, { crashesMax: 1 });
+    expect(twice).toMatchObject({ decision: Decision.DEFERRED, progress: { crashes: 2 } });
     expect((await s.rpc.lookup(event)).record).toMatchObject({ failed: false, progress: { crashes: 2, attempt: 2 } });
     const third = await gatedClaim(s, event, 3, { crashesMax: 2 });
     expect(third).toMatchObject({ decision: Decision.GRANTED, progress: { crashes: 2, attempt: 3 } });
@@ -85,7 +89,8 @@ function crashTests(onBoth: OnBoth): void {
     const deferred = await s.rpc.claim({ ...recovery, gate: {} });
     expect(deferred).toMatchObject({ decision: Decision.DEFERRED, progress: { crashes: 1 } });
     expect((await s.rpc.lookup(event)).record?.state).toBe(State.IN_DOUBT);
-    expect(await s.rpc.claim({ ...recovery, gate: { crashesMax: 1 } })).toMatchObject({ decision: Decision.GRANTED, progress: { crashes: 1 } });
+    const accepted = await s.rpc.claim({ ...recovery, gate: { crashesMax: 1 } });
+    expect(accepted).toMatchObject({ decision: Decision.GRANTED, progress: { crashes: 1 } });
   });
 }
 

@@ -31,7 +31,8 @@ export function recoveryTests(onBoth: OnBoth): void {
       for (const event of events) await claimWithShortLease(s, event);
       await s.expireShortLease();
       const replies = await Promise.all(events.map((event) => s.rpc.claim({ ...event, attemptId: otherAttemptId })));
-      expect(replies.map((reply) => reply.decision)).toEqual([Decision.GRANTED, Decision.GRANTED, Decision.GRANTED, Decision.IN_DOUBT]);
+      const { GRANTED, IN_DOUBT } = Decision;
+      expect(replies.map((reply) => reply.decision)).toEqual([GRANTED, GRANTED, GRANTED, IN_DOUBT]);
     });
   }
 

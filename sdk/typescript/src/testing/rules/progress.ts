@@ -70,7 +70,7 @@ export function progressPast(gate: Gate, found: Entry, now: Micros): Progress | 
   return progress && { ...progress, notBefore: undefined };
 }
 
-/** Returns the progress after an operator's retry. The attempt counts as reported, so that its delayed save cannot undo the retry. */
+/** After an operator's retry the attempt counts as reported, so that its delayed save cannot undo the retry. */
 export function progressAfterRetry(found: Entry): Progress {
   return { ...none, reported: found.attempt };
 }
