@@ -53,7 +53,7 @@ type Config struct {
 	// RetryPeriod is how long a message may keep failing before it is dead-lettered. The consumer's
 	// redelivery window limits it. Default: one hour, unless MaxAttempts is set.
 	// Then only MaxAttempts limits the retries. Without a period, the loop retries in place and
-	// counts failures of any kind. That count restarts on redelivery.
+	// counts failures of any kind.
 	RetryPeriod time.Duration
 	// MaxAttempts is the number of handler failures after which a message is dead-lettered. With a
 	// retry period, it limits only the runs that timed out or may have had an effect, and the loop
@@ -80,8 +80,8 @@ type Config struct {
 	// handler's transaction is rolled back, and its later statements fail. An inbox also retries a
 	// transaction that has not started within HandlerTimeout plus 10 s.
 	HandlerTimeout time.Duration
-	// ParkDelay is the interval between checks of an in-doubt event, at most 15
-	// minutes. Default: 1 minute. A parked message resumes within this time after an operator resolves
+	// ParkDelay is the interval between checks of an event that is in doubt or waits for a retry,
+	// at most 15 minutes. Default: 1 minute. A message resumes within this time after an operator resolves
 	// or retries its event.
 	ParkDelay time.Duration
 	// DrainTimeout is how long running handlers may continue after Run's context

@@ -26,21 +26,21 @@
 //
 // # Retries
 //
-// The retry period starts at a message's first failure. It does not run during a pause, or while a
-// retry is overdue, as in an outage of Warifu or without a worker. It does run while the
-// retry waits for another attempt's lease, unless the message has met an outage, a timeout or an
-// unknown outcome. An error that a handler passes on from a nested Do or inbox call is an unknown
-// outcome, however the inner handler marked it.
+// The loop saves each failure on the event's record, or in an inbox's side row. All deliveries of the
+// event therefore share one schedule, on any worker. A run that the shutdown cancels does not count.
 //
-// For a wait of more than 16 s, the loop parks the message, and the copy carries the schedule. A
-// message waits in place instead if it has an order key, if Concurrency is 1, or if its copy has no
-// room for the schedule. The loop then records the elapsed time in events named
-// warifu/retry/HASH/N: the first after 11 s of a default period, and later ones up to 3 minutes
-// apart. After a restart or a move, the next worker runs the message once and continues from the
-// last record. So does a worker that gets the dead letter as a new message. If a record fails, a
-// restart can prolong the period. Once a run of a [Service] handler may have had an effect, the loop
-// also saves the schedule after each failure, as warifu/retry/HASH/afterN. The next worker then waits
-// for the scheduled run.
+// The retry period starts at the first failure. It does not run during a pause, or while a retry is
+// overdue, as in an outage of Warifu or without a worker. An error that a handler passes on from a
+// nested Do or inbox call is an unknown outcome, however the inner handler marked it.
+//
+// For a wait of more than 16 s, the loop parks the message. A message waits in place instead if it has
+// an order key, if Concurrency is 1, or if its copy has no room for the headers. Either way it asks the
+// record every ParkDelay, and so notices an operator's retry. Without a record, as after an unprotected
+// run, only the delivery and its parked copy have the schedule.
+//
+// The last failure gives the event up, and its waiting duplicates are dead-lettered without a run. A
+// message that is sent after that gets one run, or a new period if a whole one has passed. An inbox
+// looks at its side row only for possible redeliveries, so a first delivery always runs at once.
 //
 // A message that waits for a retry does not count towards Concurrency, and neither do later
 // messages with its key. Up to 4,096 messages or 64 MiB of bodies can wait in this way. Beyond
@@ -68,25 +68,21 @@
 //
 // # Crashes
 //
-// A crash interrupts every running event, so the loop runs each of them alone afterwards. After
-// three crashes, it parks the message until the retry period has passed, or holds it if it is too
-// large to park. After a crash in that last try, it dead-letters the message. Each parked duplicate
-// gets its own last try until the loop has dead-lettered one.
+// The record counts the consecutive leases that have expired without a report. A crash interrupts every
+// running event, so the loop runs each of them alone afterwards. After three crashes, it parks the message
+// until the retry period has passed, or holds it if it is too large to park. After a crash in that last
+// try, it dead-letters the message and its duplicates. A message that is sent after that gets one more
+// try. If the broker counts no deliveries, it must come a whole retry period later.
 //
 // Other messages wait for each isolated handler for up to 5 s after one crash, and 30 s after more.
-// After one crash, a claimed event waits up to 10 s for its turn, and then runs beside other
+// After one crash, an event waits up to 10 s for its turn, and then runs beside other
 // handlers. A last try waits for running handlers and then keeps others out, each for up to
 // [Config.StallTimeout].
 //
-// Handler errors also raise an event's attempt count. To tell a crash from them, the loop renews a
-// second claim, warifu/crash/HASH, during an isolated run. Further claims, which
-// sdk/vectors/README.md defines, tell duplicates which step the message has reached. The message
-// waits while the store refuses these claims, as a full store does. Under FAIL_OPEN, a last try
-// waits for the end of an outage.
+// Under FAIL_OPEN, an event that is known to have crashed twice waits for the end of an outage.
 //
-// An inbox counts attempts in its own table, and only for possible redeliveries, so it needs at
-// least one more crash. The loop does not detect a crash in an unprotected run, in a recovery
-// lookup, or in any handler run but the first of a delivery.
+// An inbox counts attempts only for possible redeliveries, so it needs at least one more crash. The
+// loop does not detect a crash in an unprotected run, or in a recovery lookup.
 //
 // # Delivery limits
 //

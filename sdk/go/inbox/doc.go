@@ -124,7 +124,7 @@
 // and this process's. If no sweep runs, the table keeps growing and expired events are
 // still deduplicated.
 //
-// Rows whose consumer ends in "#attempts" are the consumer loop's crash counters. The sweep deletes
+// Rows whose consumer ends in "#attempts" hold the consumer loop's crashes and retry schedules. The sweep deletes
 // them like records.
 //
 // # Clocks
