@@ -35,7 +35,7 @@ func (s *Service) claim(ctx context.Context, m *warifuv1.ClaimRequest, rebuilds 
 		wait, f = cs.Claim(m, &r, &digests)
 	}
 	if f != nil {
-		recordFailure(&rec, cs, m.GetConsumer(), metrics.ClassUnknown, f)
+		recordFailure(&rec, cs, m, metrics.ClassUnknown, f)
 		return nil, f
 	}
 	call.About(m.GetConsumer(), m.GetEventId())
@@ -58,7 +58,7 @@ func (s *Service) claim(ctx context.Context, m *warifuv1.ClaimRequest, rebuilds 
 	}
 	consumer := cs.Policy(r.Key.Consumer)
 	if f := claimError(&a); f != nil {
-		recordFailure(&rec, cs, m.GetConsumer(), stats.ClassOf(cs.Tenant, consumer, &r), f)
+		recordFailure(&rec, cs, m, stats.ClassOf(cs.Tenant, consumer, &r), f)
 		return nil, f
 	}
 	rec.Decided(consumer, &r, &a.Answer)
@@ -82,7 +82,11 @@ func claimError(a *arbiter.Answered) *fault.Fault {
 	return apierr.ForWrite(a.Err)
 }
 
-func recordFailure(rec *stats.Recorder, cs *callState, consumer string, class metrics.Class, f *fault.Fault) {
+func recordFailure(rec *stats.Recorder, cs *callState, m *warifuv1.ClaimRequest, class metrics.Class, f *fault.Fault) {
+	if claim.IsBookkeeping(m.GetEventId()) {
+		return
+	}
+	consumer := m.GetConsumer()
 	// Count the failure without a consumer name if the name is invalid or the API key may not use
 	// it. Callers could otherwise add arbitrary names to the statistics.
 	if !tenant.ValidConsumer(consumer) || !cs.Principal.Consumer(consumer) {

@@ -127,7 +127,7 @@ func (b *claimBatch) storedResult() *wire.StoredReply {
 }
 
 func (b *claimBatch) fail(i int, f *fault.Fault) {
-	recordFailure(&b.stats, b.state, b.items[i].GetConsumer(), b.class, f)
+	recordFailure(&b.stats, b.state, b.items[i], b.class, f)
 	b.service.cfg.Meter.ItemFailed(b.call, f)
 	b.slab[i].result.Result = &warifuv1.BatchClaimResult_Error{Error: f.Item(b.call.RequestID)}
 }

@@ -57,13 +57,16 @@ func (s *Sinks) Recorder(t *tenant.Tenant, now claim.Time) Recorder {
 
 // Decided records the decision on a claim of consumer c.
 func (rec *Recorder) Decided(c *tenant.Consumer, r *claim.Request, a *claim.Answer) {
+	if claim.IsBookkeeping(r.Key.EventID) {
+		return
+	}
 	s, class := rec.sinks, ClassOf(rec.tenant, c, r)
 	if a.Decision == claim.Deferred { // a waiting event asks repeatedly, which is neither traffic to store nor a redelivery
 		s.Metrics.Deferred(class)
 		return
 	}
 	d, final := countedAs(r, a)
-	if !final || claim.IsBookkeeping(r.Key.EventID) {
+	if !final {
 		return
 	}
 	rec.count(r.Key.Consumer, class, d)
