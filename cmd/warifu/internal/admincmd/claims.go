@@ -106,6 +106,7 @@ func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 	if r.GetTakeover() != warifuv1.Takeover_TAKEOVER_UNSPECIFIED {
 		output.Row(w, "takeover", output.Enum(r.GetTakeover(), "TAKEOVER_"))
 	}
+	printProgress(w, r)
 	output.Row(w, "fence", strconv.FormatInt(r.GetFence(), 10))
 	output.Row(w, "digests", output.OrDash(output.Plain(strings.Join(r.GetDigestSchemes(), ", "))))
 	output.Row(w, "event time", output.Time(r.GetEventTime()))
@@ -158,7 +159,10 @@ func newClaimsList(sys *system.System) *cobra.Command {
 		Long: `Lists claims, ordered by consumer and event ID. --consumer, --prefix and every state but
 COMPLETED have an index. With the other filters, the server may have to read every record.
 A slow list shows its progress on standard error. If you interrupt it, it prints a token
-for --resume-from.`,
+for --resume-from.
+
+PROGRESS shows whether the attempt has failed, the event's crashes and its next run. The
+consumer loop's bookkeeping records are left out, unless --prefix is the whole ID of one.`,
 		Example: `  warifu claims list --state IN_DOUBT
   warifu claims list --consumer payments --prefix order- --age 36h
   warifu claims list --reference customer-key-4711`,
@@ -199,11 +203,11 @@ for --resume-from.`,
 			return client.Call(cmd.Context(), &remote, api.ListClaims, &req)
 		}
 		return client.PrintList(sys, &list, &out, fetch, (*warifuv1.ListClaimsResponse).GetClaims,
-			[]string{"CONSUMER", "EVENT ID", "STATE", "ATTEMPT", "FENCE", "CLAIMED", "LEASE UNTIL", "EXPIRES", "OPERATION", "REFERENCE"}, func(r *warifuv1.ClaimRecord) []string {
+			[]string{"CONSUMER", "EVENT ID", "STATE", "ATTEMPT", "FENCE", "CLAIMED", "LEASE UNTIL", "EXPIRES", "OPERATION", "REFERENCE", "PROGRESS"}, func(r *warifuv1.ClaimRecord) []string {
 				return []string{
 					output.Plain(r.GetConsumer()), output.Plain(r.GetEventId()), output.Enum(r.GetState(), "STATE_"), strconv.FormatUint(uint64(r.GetAttempt()), 10),
 					output.Number(r.GetFence()), output.Time(r.GetClaimedAt()), output.Time(r.GetLeaseUntil()), output.Time(r.GetExpiresAt()),
-					output.OrDash(output.Plain(r.GetOperation())), output.OrDash(output.Plain(r.GetReference())),
+					output.OrDash(output.Plain(r.GetOperation())), output.OrDash(output.Plain(r.GetReference())), output.OrDash(progressText(r)),
 				}
 			})
 	}

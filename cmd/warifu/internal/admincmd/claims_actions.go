@@ -46,13 +46,19 @@ does not stop a handler that is running.`,
 
 var retryVerb = claimVerb{
 	name: "retry", action: warifuv1.BulkAction_BULK_ACTION_RETRY,
-	short:    "Release an in-doubt claim so that the event can run again",
+	short:    "Let an event run again that is in doubt, waiting or given up",
 	shortAll: "Release all matching claims of a consumer so that the events can run again",
 	long: `Retrying releases a claim whose outcome is unknown, so the next claim of the event is
-granted. If the work already happened, it will happen twice.`,
-	example: `  warifu claims retry payments order-1042 --reason "the provider has no such charge"`,
+granted. If the work already happened, it will happen twice.
+
+It also clears the event's crashes and its retry schedule, even if the claim is already
+RELEASED. A worker that holds the message notices that within about a minute. A parked
+message runs when it is next delivered. A dead-lettered message is not sent again.`,
+	example: `  warifu claims retry payments order-1042 --reason "the provider has no such charge"
+  warifu claims retry orders order-17 --reason "fixed the crash"`,
 	exampleAll: `  warifu claims retry-all emails --states IN_DOUBT --dry-run
-  warifu claims retry-all emails --states IN_DOUBT --reason "the mail server was down"`,
+  warifu claims retry-all emails --states IN_DOUBT --reason "the mail server was down"
+  warifu claims retry-all orders --states RELEASED --reason "deployed the fix"`,
 }
 
 var forgetVerb = claimVerb{
@@ -175,10 +181,7 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 	if err := c.checkResolvable(rec.GetState()); err != nil {
 		return exit.With(exit.Conflict, err)
 	}
-	if rec.GetState() == warifuv1.State_STATE_IN_PROGRESS {
-		output.Row(c.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
-			output.Time(rec.GetLeaseUntil())))
-	}
+	c.printConsequences(rec)
 	if c.change.DryRun {
 		output.Row(c.sys.Stderr, "dry run: nothing was changed")
 	} else {
@@ -190,6 +193,24 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 		}
 	}
 	return client.PrintMessage(c.sys, &c.out, rec, func(w io.Writer) { describeClaim(w, rec, false) })
+}
+
+// printConsequences says what the action means for the attempt and for the event's progress.
+func (c *claimActionCommand) printConsequences(rec *warifuv1.ClaimRecord) {
+	switch {
+	case rec.GetFailed():
+		output.Row(c.sys.Stderr, "- the attempt has failed, and may have done part of the work")
+	case rec.GetState() == warifuv1.State_STATE_IN_PROGRESS:
+		output.Row(c.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
+			output.Time(rec.GetLeaseUntil())))
+	}
+	switch {
+	case c.verb.action != warifuv1.BulkAction_BULK_ACTION_RETRY:
+	case rec.GetProgress() != nil:
+		output.Row(c.sys.Stderr, "- the retry clears the event's crashes and its schedule, so that the next delivery runs; it does not replay a dead letter")
+	case rec.GetState() == warifuv1.State_STATE_RELEASED:
+		output.Row(c.sys.Stderr, "- the claim has no crashes and no schedule, so the retry changes nothing")
+	}
 }
 
 // checkResolvable explains a refusal before the command asks for confirmation.

@@ -25,8 +25,9 @@ func newClaimsExplain(sys *system.System) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "explain EVENT_ID", Short: "Show what happened to an event", Args: cobra.ExactArgs(1),
 		Long: `Shows the history of an event for every consumer that has seen it: each attempt and
-how it ended, operator actions, duplicates and rejected deliveries. Duplicates and
-rejections can take a few seconds to appear. The exit code is 5 if nothing is found.
+how it ended, operator actions, duplicates and rejected deliveries. It also shows the
+event's crashes and its next run. Duplicates and rejections can take a few seconds to
+appear. The exit code is 5 if nothing is found.
 
 The argument can also be the reference of an unfinished claim: the idempotency key of
 an HTTP request, or a webhook sender's event ID.`,
