@@ -1,5 +1,6 @@
 import { Alert, Button, Group, Modal, Progress, Stack, Text, Textarea } from "@mantine/core";
 import { useState, type ReactNode } from "react";
+import { useNow } from "../app/useNow";
 import { lockWhileBusy } from "../components/ChangeForm";
 import { ignoreDoubleClick } from "../components/double-click";
 import { ErrorAlert } from "../components/ErrorAlert";
@@ -9,18 +10,28 @@ import { formatCount, plural } from "../format/numbers-and-bytes";
 import { outcomeName, stateLabel } from "../format/claim";
 import { type BulkActionName, statesFor } from "./bulk-requests";
 import { type Filter } from "./filter";
+import { canRetry } from "./progress";
 import { type BulkRequest, type BulkState, describeProgress, useBulkAction } from "./useBulkAction";
 
 const labels: Readonly<Record<BulkActionName, string>> = { resolve: "Resolve all", retry: "Retry all", forget: "Forget all" };
 
 const warnings: Readonly<Record<BulkActionName, string>> = {
   resolve: "Each event counts as succeeded, with an empty result. An event that did not take effect will never run.",
-  retry: "Each event is granted to its next claim. An event that already took effect will take effect twice.",
+  retry:
+    "Each event is granted to its next claim, and its crashes and retry schedule are cleared. " +
+    "An event that already took effect will take effect twice.",
   forget: "Each event runs again if it is redelivered.",
 };
 
+/** The server retries a released claim only if it has crashes or a schedule. */
+const statesByAction: Readonly<Record<BulkActionName, readonly State[]>> = {
+  resolve: [State.IN_DOUBT],
+  retry: [State.IN_DOUBT, State.RELEASED],
+  forget: [State.IN_DOUBT, State.COMPLETED, State.RELEASED],
+};
+
 function allowedStates(action: BulkActionName): readonly State[] {
-  return action === "forget" ? [State.IN_DOUBT, State.COMPLETED, State.RELEASED] : [State.IN_DOUBT];
+  return statesByAction[action];
 }
 
 function titleOf(action: BulkActionName, selected: number): string {
@@ -36,10 +47,11 @@ interface BulkActionsProps {
 /** Resolves, retries or forgets the selected claims, or all claims that match the filter if none is selected. */
 export function BulkActions({ filter, selected, done }: BulkActionsProps): ReactNode {
   const [request, setRequest] = useState<BulkRequest | null>(null);
+  const now = useNow();
   const hasSelection = selected.size > 0;
   const actions = (["resolve", "retry", "forget"] as const).filter((a) =>
     hasSelection
-      ? [...selected.values()].every((c) => allowedStates(a).includes(c.state))
+      ? [...selected.values()].every((c) => (a === "retry" ? canRetry(c, now) : allowedStates(a).includes(c.state)))
       : filter.consumer !== "" && statesFor(a, filter, allowedStates).length > 0,
   );
   const open = (action: BulkActionName): void =>

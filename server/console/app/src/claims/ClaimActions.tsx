@@ -10,22 +10,26 @@ import { ignoreDoubleClick } from "../components/double-click";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { EscapedCode } from "../components/formatted-text";
 import { useAuth } from "../app/auth-context";
+import { useNow } from "../app/useNow";
 import { ClaimAdminService, Resolution } from "../gen/warifu/v1/admin_pb";
 import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateLabel } from "../format/claim";
 import { splitInvisible } from "../format/invisible-characters";
+import { canRetry } from "./progress";
 import { useClaimsChanged } from "./useClaimsChanged";
 
 type ClaimAction = "complete" | "retry" | "forget";
 
-function allowedActions(state: State): readonly ClaimAction[] {
-  switch (state) {
+function allowedActions(record: ClaimRecord, now: number): readonly ClaimAction[] {
+  const retry = canRetry(record, now) ? (["retry"] as const) : [];
+  switch (record.state) {
     case State.IN_DOUBT:
       return ["complete", "retry", "forget"];
     case State.COMPLETED:
     case State.RELEASED:
-      return ["forget"];
+      return [...retry, "forget"];
     case State.IN_PROGRESS:
+      return retry;
     case State.FORGOTTEN:
     case State.ABSENT:
     case State.UNSPECIFIED:
@@ -62,7 +66,8 @@ export function ClaimActions({ record, done }: ClaimActionsProps): ReactNode {
   const { session } = useAuth();
   // Snapshot the record when the dialog opens, so that auto-refresh cannot change the version being confirmed.
   const [open, setOpen] = useState<{ readonly action: ClaimAction; readonly record: ClaimRecord } | null>(null);
-  const actions = hasScope(session, "resolve") ? allowedActions(record.state) : [];
+  const now = useNow();
+  const actions = hasScope(session, "resolve") ? allowedActions(record, now) : [];
   if (actions.length === 0 && open === null) return null;
   return (
     <>
@@ -140,6 +145,9 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
             with fencing token {String(record.fence)}.
           </Text>
           <Text size="sm">{descriptions[action]}</Text>
+          {action === "retry" && record.progress !== undefined && (
+            <Text size="sm">The event’s crashes and its retry schedule are cleared. A dead-lettered message is not replayed.</Text>
+          )}
           {action === "complete" && <ResultForm value={result} onChange={setResult} />}
           <Textarea
             label="Reason"

@@ -11,11 +11,12 @@ import { ClaimAdminService } from "../gen/warifu/v1/admin_pb";
 import { ClaimRecordSchema, ClaimService, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { ClaimDescription, DroppedNotice, History } from "../history/History";
 import { useHistories } from "../history/useHistories";
-import { leaseLossLabel, stateColor, stateLabel, takeoverLabel } from "../format/claim";
+import { leaseLossLabel, stateBadge, stateLabel, takeoverLabel } from "../format/claim";
 import { ClaimActions } from "./ClaimActions";
 import { ClaimAssignee } from "./assignments";
 import { CopyAs } from "./CopyAs";
 import { explain } from "./predict-decision";
+import { nextRun } from "./progress";
 import { ClaimResult } from "./ClaimResult";
 
 export interface ClaimId {
@@ -107,8 +108,8 @@ function Claim({ claimId, onChanged, children }: ClaimProps): ReactNode {
         <Text fw={500} style={{ overflowWrap: "anywhere" }}>
           <EscapedText text={claimId.consumer} />
         </Text>
-        <Badge color={stateColor(record.state)} variant="light" mr="auto">
-          {stateLabel(record.state)}
+        <Badge color={stateBadge(record).color} variant="light" mr="auto">
+          {stateBadge(record).label}
         </Badge>
         <ClaimActions record={record} done={onChanged} />
       </Group>
@@ -186,6 +187,8 @@ function Fields({ record: r, now }: { readonly record: ClaimRecord; readonly now
     ["Event ID", <EscapedCode key="id" text={r.eventId} />],
     ["State", stateLabel(r.state)],
     ["Attempt", `${r.attempt}: ${takeoverLabel(r.takeover)}`],
+    ["Consecutive crashes", r.progress?.crashes ?? "–"],
+    ["Next run", nextRun(r) ?? "–"],
     ["Attempt ID", <Code key="attempt">{r.attemptId === "" ? "–" : r.attemptId}</Code>],
     ["Fencing token", <Code key="fence">{String(r.fence)}</Code>],
     ["Digest schemes", r.digestSchemes.join(", ") || "none"],

@@ -3,7 +3,7 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { memo, useEffect, useRef, type KeyboardEvent, type ReactNode } from "react";
 import { EscapedCode, EscapedText } from "../components/formatted-text";
 import { type ClaimRecord } from "../gen/warifu/v1/claim_pb";
-import { descriptionFields, stateColor, stateLabel } from "../format/claim";
+import { descriptionFields, stateBadge } from "../format/claim";
 import { toMillis, formatRelative } from "../format/time";
 import { escapeInvisible } from "../format/invisible-characters";
 import { type AgeOrder } from "./age-order";
@@ -145,7 +145,8 @@ interface CellsProps {
 
 /** Uses plain elements because Mantine components compute their styles on every render, which slows scrolling. */
 const Cells = memo(function Cells({ claim, assignee, now }: CellsProps): ReactNode {
-  const color = `--mantine-color-${stateColor(claim.state)}-light`;
+  const badge = stateBadge(claim);
+  const color = `--mantine-color-${badge.color}-light`;
   return (
     <>
       <span role="gridcell" className={classes["truncate"] ?? ""}>
@@ -159,7 +160,7 @@ const Cells = memo(function Cells({ claim, assignee, now }: CellsProps): ReactNo
       </span>
       {assignee === undefined ? (
         <span role="gridcell" className={classes["state"]} style={{ background: `var(${color})`, color: `var(${color}-color)` }}>
-          {stateLabel(claim.state)}
+          {badge.label}
         </span>
       ) : (
         <span role="gridcell" className={classes["truncate"] ?? ""}>

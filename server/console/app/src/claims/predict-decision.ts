@@ -1,6 +1,6 @@
 import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { omittedLabel } from "../format/claim";
-import { toMillis, formatMillis } from "../format/time";
+import { toMillis, formatDuration, formatMillis } from "../format/time";
 import { plural } from "../format/numbers-and-bytes";
 
 /** The decision that the next claim of an event would get, and why. */
@@ -23,7 +23,7 @@ export function explain(r: ClaimRecord, now: number): Explanation {
     case State.IN_DOUBT:
       return inDoubt(r);
     case State.RELEASED:
-      return granted("The claim was released without being completed. The next attempt gets a higher fencing token.");
+      return grantedUnlessDeferred(r, ["The claim was released without being completed. The next attempt gets a higher fencing token."]);
     case State.FORGOTTEN:
       return granted("The digests and result were forgotten. The next attempt gets a higher fencing token.");
     case State.ABSENT:
@@ -34,6 +34,27 @@ export function explain(r: ClaimRecord, now: number): Explanation {
 
 function granted(why: string): Explanation {
   return { decision: "GRANTED", sentences: [why], advice: [] };
+}
+
+const givenUpAdvice = ["Fix the cause of the failure.", "Replay the dead-lettered message, or allow a retry so that the next delivery runs."];
+
+/** Describes the event's crashes and its next run. It is empty if they do not hold the event back. */
+function progressSentences({ progress }: ClaimRecord): string[] {
+  if (progress === undefined) return [];
+  if (progress.givenUp) return ["Its consumer has given the event up."];
+  if (progress.dueIn !== undefined) return [`The next run is due in ${formatDuration(progress.dueIn)}.`];
+  if (progress.crashes === 0) return [];
+  return [`The event has had ${progress.crashes} ${progress.crashes === 1 ? "crash" : "consecutive crashes"}.`];
+}
+
+function grantedUnlessDeferred(r: ClaimRecord, why: readonly string[]): Explanation {
+  const progress = progressSentences(r);
+  if (progress.length === 0) return { decision: "GRANTED", sentences: why, advice: [] };
+  return {
+    decision: "DEFERRED",
+    sentences: [...why, ...progress, "The consumer loop decides when it runs again. A claim from other code is granted."],
+    advice: r.progress?.givenUp === true ? givenUpAdvice : [],
+  };
 }
 
 function digests(r: ClaimRecord): string {
@@ -65,14 +86,16 @@ function inProgress(r: ClaimRecord, now: number): Explanation {
     ? "Under the HOLD policy, an expired lease leaves the claim in doubt until an operator resolves it."
     : "Under the REGRANT policy, the next claim takes over an expired lease with a higher fencing token.";
   if (remainingMs > 0) {
-    const sentences = [`Attempt ${r.attempt} holds the lease for ${formatMillis(remainingMs)} more.`, policy, digests(r)];
-    return { decision: "IN_PROGRESS", sentences, advice: [] };
+    const lease = r.failed
+      ? `Attempt ${r.attempt} has failed. Its lease is left to expire in ${formatMillis(remainingMs)}.`
+      : `Attempt ${r.attempt} holds the lease for ${formatMillis(remainingMs)} more.`;
+    return { decision: "IN_PROGRESS", sentences: [lease, ...(holds ? [] : progressSentences(r)), policy, digests(r)], advice: [] };
   }
-  return {
-    decision: holds ? "IN_DOUBT" : "GRANTED",
-    sentences: [`The lease of attempt ${r.attempt} expired ${formatMillis(-remainingMs)} ago without an outcome.`, policy],
-    advice: holds ? resolveAdvice : [],
-  };
+  const expired = r.failed
+    ? `Attempt ${r.attempt} has failed, and its lease expired ${formatMillis(-remainingMs)} ago.`
+    : `The lease of attempt ${r.attempt} expired ${formatMillis(-remainingMs)} ago without an outcome.`;
+  if (holds) return { decision: "IN_DOUBT", sentences: [expired, policy], advice: resolveAdvice };
+  return grantedUnlessDeferred(r, [expired, policy]);
 }
 
 function inDoubt(r: ClaimRecord): Explanation {

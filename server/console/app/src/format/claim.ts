@@ -1,4 +1,4 @@
-import { OnLeaseLoss, Outcome, ResultOmitted, State, Takeover } from "../gen/warifu/v1/claim_pb";
+import { OnLeaseLoss, Outcome, ResultOmitted, State, Takeover, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 
 /** The states that a list can be filtered by, in lifecycle order. */
 const states: readonly State[] = [State.IN_PROGRESS, State.RELEASED, State.IN_DOUBT, State.COMPLETED, State.FORGOTTEN];
@@ -42,8 +42,14 @@ export function stateLabel(state: State): string {
   }
 }
 
+/** The label and colour of a record's state. A failed attempt keeps its lease, but is no longer in progress. */
+export function stateBadge(r: ClaimRecord | undefined): { label: string; color: string } {
+  const state = r?.state ?? State.ABSENT;
+  return r?.failed === true ? { label: "Failed", color: "orange" } : { label: stateLabel(state), color: stateColor(state) };
+}
+
 /** Returns a Mantine colour name that is readable in both the light and the dark theme. */
-export function stateColor(state: State): string {
+function stateColor(state: State): string {
   switch (state) {
     case State.IN_PROGRESS:
       return "blue";

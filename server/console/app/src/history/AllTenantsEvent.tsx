@@ -8,9 +8,8 @@ import { DataTable } from "../components/DataTable";
 import { ErrorAlert } from "../components/ErrorAlert";
 import { EscapedCode, EscapedText } from "../components/formatted-text";
 import { Empty } from "../components/Page";
-import { stateColor, stateLabel } from "../format/claim";
+import { stateBadge } from "../format/claim";
 import { plural } from "../format/numbers-and-bytes";
-import { State } from "../gen/warifu/v1/claim_pb";
 import { type EventHistory, HistoryService } from "../gen/warifu/v1/history_pb";
 import { Notice } from "./History";
 
@@ -69,7 +68,7 @@ export function AllTenantsEvent({ eventId }: { readonly eventId: string }): Reac
 }
 
 function Match({ eventId, history }: { readonly eventId: string; readonly history: EventHistory }): ReactNode {
-  const state = history.record?.state ?? State.ABSENT;
+  const badge = stateBadge(history.record);
   return (
     <Table.Tr>
       <Table.Td style={{ overflowWrap: "anywhere" }} miw={140}>
@@ -81,8 +80,8 @@ function Match({ eventId, history }: { readonly eventId: string; readonly histor
         <EscapedText text={history.consumer} />
       </Table.Td>
       <Table.Td data-label="State" miw={120}>
-        <Badge variant="light" color={stateColor(state)}>
-          {stateLabel(state)}
+        <Badge variant="light" color={badge.color}>
+          {badge.label}
         </Badge>
       </Table.Td>
       <Table.Td data-label="Summary">

@@ -13,7 +13,7 @@ import { ClaimAssignee } from "../claims/assignments";
 import { ClaimDrawer, type ClaimId } from "../claims/ClaimDrawer";
 import { State } from "../gen/warifu/v1/claim_pb";
 import { type EventHistory } from "../gen/warifu/v1/history_pb";
-import { stateColor, stateLabel } from "../format/claim";
+import { stateBadge } from "../format/claim";
 import { ClaimDescription, DroppedNotice, History, Notice } from "./History";
 import { useHistories } from "./useHistories";
 import { useReferenceSearch } from "./useReferenceSearch";
@@ -151,8 +151,8 @@ function ConsumerCard({ history, onOpen }: ConsumerCardProps): ReactNode {
           <Title order={2} size="h5" style={{ overflowWrap: "anywhere" }}>
             {history.consumer}
           </Title>
-          <Badge variant="light" color={stateColor(state)} mr="auto">
-            {stateLabel(state)}
+          <Badge variant="light" color={stateBadge(record).color} mr="auto">
+            {stateBadge(record).label}
           </Badge>
           <Group gap="xs">
             {record !== undefined && <ClaimActions record={record} />}

@@ -20,6 +20,7 @@ const statuses: Readonly<Partial<Record<AttemptStatus, Presentation>>> = {
   [AttemptStatus.RELEASED]: ["Released", "cyan", "The worker released the claim without completing it."],
   [AttemptStatus.LEASE_EXPIRED]: ["Lease expired", "red", "The worker reported no outcome before its lease expired."],
   [AttemptStatus.INTERRUPTED]: ["Interrupted", "orange", "An operator ended the attempt while its lease was active."],
+  [AttemptStatus.FAILED]: ["Failed", "orange", "The worker reported a failure, and left its lease to expire. This is not a crash."],
 };
 
 const decisions: Readonly<Partial<Record<Decision, Presentation>>> = {

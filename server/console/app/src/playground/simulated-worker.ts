@@ -90,6 +90,8 @@ function explainDecision(d: Decision): string {
       return "The event is older than the retention period, so it may have been processed before.";
     case Decision.UNPROTECTED:
       return "The store is unavailable and the consumer is FAIL_OPEN, so the work may run unprotected.";
+    case Decision.DEFERRED:
+      return "The event's next run is not due, or it has more crashes than the claim accepts.";
     case Decision.UNSPECIFIED:
       return "The server returned a decision that this console does not recognize.";
   }
