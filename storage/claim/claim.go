@@ -204,7 +204,7 @@ type Record struct {
 	// is nil if nothing was recorded. Timeline decodes it.
 	History []byte
 	// Progress encodes the crashes and the retry schedule. It is opaque to drivers, and is nil unless the
-	// record is unfinished and an attempt has failed or crashed. DecodeProgress decodes it.
+	// record is unfinished and an attempt has failed, crashed or been retried. DecodeProgress decodes it.
 	Progress []byte
 }
 

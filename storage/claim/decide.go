@@ -5,9 +5,9 @@ import "time"
 // Decision is the result of a claim.
 type Decision uint8
 
-// The decisions. AttemptEnded means that the requesting attempt has released its grant, or that an
-// operator made Warifu forget the event. The API returns it as an error. Unprotected never comes
-// from Decide: servers and clients use it when they fail open.
+// The decisions. AttemptEnded means that the requesting attempt has released its grant or reported a
+// failure, or that an operator made Warifu forget the event. The API returns it as an error.
+// Unprotected never comes from Decide: servers and clients use it when they fail open.
 const (
 	Undecided Decision = iota
 	Granted
@@ -154,6 +154,8 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 	switch {
 	case rec.Live(now) && own && r.Record != nil:
 		return swapStep(RecordOwn, rec, r)
+	case own && r.Record == nil && rec.Failed() && rec.Effective(now) != InDoubt: // a second run would skip the schedule
+		return finalStep(Answer{Decision: AttemptEnded})
 	case rec.Live(now) && own:
 		return finalStep(grant(rec, now))
 	case rec.postdated(now) > 0:

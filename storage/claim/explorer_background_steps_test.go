@@ -9,10 +9,10 @@ package claim
 // advanceTime moves the clock to, or to just before, the next instant at which a rule changes its result.
 func (x *explorer) advanceTime(w *modelState, justBefore bool) bool {
 	to := Never
-	stops := [...]Time{w.rec.ExpiresAt, w.rec.ExpiresAt.Add(shortGrace), x.cutoff, w.rec.LeaseUntil, w.rec.HoldUntil}
+	stops := [...]Time{w.rec.ExpiresAt, w.rec.ExpiresAt.Add(shortGrace), x.cutoff, w.ledger.progress.due, w.rec.LeaseUntil, w.rec.HoldUntil}
 	for i, at := range stops {
 		// The last two stops apply only to a record in progress.
-		if at > w.now && (i < 3 || w.rec.State == InProgress) {
+		if at > w.now && (i < 4 || w.rec.State == InProgress) {
 			to = min(to, at)
 		}
 	}
@@ -85,8 +85,11 @@ func (x *explorer) stepOperator(w *modelState, a action) bool {
 		if o.verb == nil || o.swap != nil {
 			return false
 		}
-		if ruling, s := x.rules.rule(o.verb, w.rec, w.now); ruling == SwapAllowed {
+		switch ruling, s := x.rules.rule(o.verb, w.rec, w.now); {
+		case ruling == SwapAllowed:
 			o.swap = &s
+		case ruling == Done && o.verb.Kind == ResolveRetry:
+			x.noteRetryDone(w, o.verb)
 		}
 	case adminCommits:
 		if o.swap == nil {

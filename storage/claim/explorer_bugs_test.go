@@ -297,7 +297,7 @@ func plantedBugs() []plantedBug {
 func TestExplorerFindsPlantedBugs(t *testing.T) {
 	t.Parallel()
 	all := scenarios()
-	for _, p := range slices.Concat(plantedBugs(), retainBugs()) {
+	for _, p := range slices.Concat(plantedBugs(), retainBugs(), gateBugs(), saveBugs()) {
 		t.Run(strings.ReplaceAll(p.bug, " ", "_"), func(t *testing.T) {
 			t.Parallel()
 			i := slices.IndexFunc(all, func(s scenario) bool { return s.name == p.scenario+"/Everything" })

@@ -18,6 +18,7 @@ import (
 // Under the HOLD policy or at the attempt cap, an event whose lease expires is in doubt: it is not
 // granted again until an operator resolves it. A client abandons an attempt whose grant it never
 // received. A Verb is an operator's action, and a forgotten record is a tombstone.
+// explorer_progress_test.go has the invariants of gates and saves.
 
 // ledger is the checker's own account of the grants and promises so far, kept apart from the store.
 type ledger struct {
@@ -32,6 +33,7 @@ type ledger struct {
 	expires       Time       // the last expiry that was written
 	reported      *Completion
 	reportedUntil Time // the expiry that was reported with the completion
+	progress      progressLedger
 }
 
 // noteReported records that a client received a completion.
@@ -69,6 +71,8 @@ type writeCause struct {
 	kind  SwapKind       // set for a compare-and-swap
 	owner TransitionKind // set for Complete, Extend, Release and Abandon
 	verb  *Verb          // set for an operator's action
+	req   *Request       // set for a claim's swap
+	save  *pendingSave   // set for a save
 }
 
 func (x *explorer) violate(format string, args ...any) {
@@ -92,6 +96,7 @@ func (x *explorer) write(w *modelState, next Record, by writeCause) {
 	} else {
 		x.checkChange(w, &next, by)
 	}
+	x.trackProgress(w, &next, granted, by)
 	w.rec = &next
 	p.countAttempts(cur, &next, granted, by)
 	p.leaseUntil, p.expires = next.LeaseUntil, next.ExpiresAt
@@ -168,7 +173,7 @@ func (x *explorer) checkChange(w *modelState, next *Record, by writeCause) {
 		x.violate("resolve: an operator completed a claim in another state than the expected one")
 	case by.kind == ResolveComplete && cur.Expired(now):
 		x.violate("resolve: an operator completed an expired record")
-	case by.kind == ResolveRetry && cur.State != InProgress && cur.State != InDoubt:
+	case by.kind == ResolveRetry && cur.State != InProgress && cur.State != InDoubt && by.verb.State != Released:
 		x.violate("an operator released a finished claim")
 	case !seen:
 		x.violate("an operator changed a record that differs from the one they read")
@@ -279,7 +284,9 @@ func (x *explorer) checkAnswer(w *modelState, r *Request, a Answer) {
 		x.violate("Recorded is set, but the record does not hold this attempt's completion")
 	case p.reported != nil && now < p.reportedUntil && !replayed && !recorded && a.Decision != Mismatch:
 		x.violate("I3: %v for a completed event, or another result", a.Decision)
-	case p.live(now) && own && !grantedNow && a.Decision != Mismatch:
+	case p.live(now) && own && p.progress.reported && a.Decision != AttemptEnded:
+		x.violate("gate: %v for an attempt that has failed", a.Decision)
+	case p.live(now) && own && !p.progress.reported && !grantedNow && a.Decision != Mismatch:
 		x.violate("I5: %v for a resend of a live grant", a.Decision)
 	case p.live(now) && !own && a.Decision != HeldByOther && a.Decision != Mismatch:
 		x.violate("I2: %v while another attempt's lease lives", a.Decision)

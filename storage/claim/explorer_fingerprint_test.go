@@ -17,7 +17,7 @@ const graceTime = Time(shortGrace / tick)
 
 // fingerprint is a length and that many bytes. Without pointers, a set of them costs the garbage
 // collector nothing.
-type fingerprint [72]byte
+type fingerprint [88]byte
 
 func (x *explorer) fingerprint(w *modelState) (mark fingerprint) {
 	f := &x.printer
@@ -31,7 +31,7 @@ func (x *explorer) fingerprint(w *modelState) (mark fingerprint) {
 		// The test's attempt IDs differ only in byte 15.
 		f.add(c.attempt[15], f.fence(c.fence), c.late.attempt[15], f.fence(c.late.fence), boolByte(c.gaveUp))
 		if c.pending != nil {
-			f.add('t', c.pending.req.Attempt[15], boolByte(c.pending.req.Record != nil))
+			f.add('t', c.pending.req.Attempt[15], boolByte(c.pending.req.Record != nil)|gateByte(c.pending.req.Gate)<<1)
 			f.swap(&c.pending.swap, w.rec)
 		}
 		f.add('|')
@@ -43,6 +43,7 @@ func (x *explorer) fingerprint(w *modelState) (mark fingerprint) {
 	f.add('|')
 	f.swap(w.monitor, w.rec)
 	f.swap(w.retain, w.rec)
+	f.pendingSave(w.save, w.rec)
 	f.add(boolByte(w.rec.Policy.Retention == x.newPolicy.Retention))
 	mark[0] = byte(len(f.out))
 	copy(mark[1:1+len(f.out)], f.out) // panics if it does not fit
@@ -53,6 +54,7 @@ func (f *fingerprinter) add(b ...byte) { f.out = append(f.out, b...) }
 
 func (f *fingerprinter) record(r *Record) {
 	f.add(byte(r.State), byte(r.Takeover)|boolByte(r.Abandoned)<<2|boolByte(r.AtCap())<<3, clampAttempt(r.Attempt), r.AttemptID[15], f.fence(r.Fence), completionByte(r.Completion))
+	f.progress(r.Progress, r.Attempt)
 	if len(r.Digests) > 0 {
 		f.add(r.Digests[0].Value[0])
 	}
@@ -67,6 +69,7 @@ func (f *fingerprinter) record(r *Record) {
 func (f *fingerprinter) ledger(p *ledger) {
 	f.add(p.last.attempt[15], f.fence(p.last.fence), clampAttempt(p.number), f.since(p.leaseUntil, 0), f.since(p.expires, graceTime))
 	f.add(clampAttempt(p.counted), boolByte(p.finished)|boolByte(p.doubt)<<1|boolByte(p.leaseExpired)<<2|boolByte(p.abandoned)<<3, completionByte(p.reported), f.since(p.reportedUntil, 0))
+	f.progressLedger(&p.progress)
 }
 
 // swap encodes a pending swap's version relative to the record's, clamped at three behind.
@@ -112,6 +115,9 @@ func (f *fingerprinter) collectOldFences(w *modelState) {
 	}
 	if w.retain != nil {
 		f.addIfOld(w.retain.Fence)
+	}
+	if w.save != nil {
+		f.addIfOld(w.save.swap.Fence)
 	}
 	slices.Sort(f.fences)
 	f.fences = slices.Compact(f.fences)

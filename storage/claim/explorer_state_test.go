@@ -16,6 +16,7 @@ type modelState struct {
 	admin   operator
 	monitor *Swap // the lease monitor's pending write
 	retain  *Swap // the retention job's pending write
+	save    *pendingSave
 	ledger  ledger
 }
 
@@ -51,6 +52,8 @@ type action uint8
 const (
 	claims action = iota
 	claimsWithOutcome
+	claimsGated
+	claimsRestart
 	claimCommits
 	completes
 	completesLate
@@ -60,6 +63,10 @@ const (
 	releasesLate
 	crashes
 	abandons
+	fails
+	failsAndReleases
+	givesUp
+	givesUpLate
 	timePasses
 	timeAlmostPasses
 	sweeps
@@ -72,16 +79,20 @@ const (
 	adminCommits
 	retainReads
 	retainCommits
+	saveCommits
 )
 
 var actNames = [...]string{
-	"claims", "claims with its outcome (one-shot)", "writes (second store call)", "completes", "completes with an older grant",
+	"claims", "claims with its outcome (one-shot)", "claims with a gate", "claims with a restart",
+	"writes (second store call)", "completes", "completes with an older grant",
 	"extends", "extends with an older grant", "releases", "releases with an older grant",
 	"crashes and comes back with a new attempt", "abandons the attempt",
+	"saves a failure", "saves a failure and releases", "gives the event up", "gives the event up with an older grant",
 	"time passes to the next boundary", "time passes to 1 µs before the next boundary",
 	"the sweeper sweeps", "the lease monitor reads", "the lease monitor's write commits",
 	"the operator reads and chooses to complete", "the operator reads and chooses to retry", "the operator reads and chooses to forget",
 	"the operator sends", "the operator's write commits", "the retention job reads", "the retention job's write commits",
+	"the save's write commits",
 }
 
 // event is one thing that may happen next.
@@ -104,8 +115,8 @@ func (e event) String() string {
 
 // events lists what may happen in a scenario, with and without its reply.
 func (s *scenario) events() (all []event) {
-	for a := claims; a <= retainCommits; a++ {
-		if slices.Contains(s.without, a) {
+	for a := claims; a <= saveCommits; a++ {
+		if slices.Contains(s.without, a) || !s.gated && slices.Contains(progressActions, a) {
 			continue
 		}
 		all = append(all, event{act: a})
@@ -177,6 +188,14 @@ func (x *explorer) step(w *modelState, e event) bool {
 		possible = c.pending == nil && x.insertOrGet(w, c, x.requests[c.attempt], e.lost)
 	case claimsWithOutcome:
 		possible = c.pending == nil && e.client == 0 && x.insertOrGet(w, c, x.oneShots[c.attempt], e.lost)
+	case claimsGated, claimsRestart:
+		possible = c.pending == nil && (e.act == claimsGated || e.client == 0) && x.insertOrGet(w, c, x.withGate(e, c.attempt), e.lost)
+	case fails, failsAndReleases, givesUp:
+		possible = x.sendSave(w, e.act, grantOwner{c.attempt, c.fence})
+	case givesUpLate:
+		possible = x.sendSave(w, e.act, c.late)
+	case saveCommits:
+		possible = x.commitSave(w)
 	case claimCommits:
 		possible = c.pending != nil && x.commitClaim(w, c, e.lost)
 	case completes, extends, releases:
@@ -222,7 +241,7 @@ func (x *explorer) commitClaim(w *modelState, c *client, lost bool) bool {
 		if after.Fence > Fence(w.now)+fencesAhead {
 			return false
 		}
-		x.write(w, after, writeCause{by: todo.req.Attempt, kind: todo.swap.Kind})
+		x.write(w, after, writeCause{by: todo.req.Attempt, kind: todo.swap.Kind, req: todo.req})
 	} else if todo.swap.Kind == Slide {
 		return !lost
 	}
@@ -233,6 +252,7 @@ func (x *explorer) commitClaim(w *modelState, c *client, lost bool) bool {
 // a reply is a distinct step only if the reply would have informed the client.
 func (x *explorer) answer(w *modelState, c *client, r *Request, lost bool) bool {
 	step := x.rules.decide(w.rec, r, w.now)
+	x.checkGateStep(w, r, &step)
 	if step.Insert || step.Swap.Kind != NoSwap {
 		c.pending = &pendingClaim{step.Swap, r}
 	}

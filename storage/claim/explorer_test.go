@@ -24,13 +24,14 @@ type rules struct {
 	swap       func(*Swap, *Record, Time, Fence) (Record, bool)
 	transition func(*Transition, *Record, Time) (Record, bool, Reply)
 	rule       func(*Verb, *Record, Time) (Ruling, Swap)
+	save       func(*Save, *Record, Time) (Reply, Swap)
 	sweepable  func(*Record, Time, time.Duration) bool
 }
 
 func realRules() rules {
 	return rules{
 		decide: Decide, fresh: Fresh, swap: (*Swap).Apply, transition: (*Transition).Apply,
-		rule: (*Verb).Rule, sweepable: (*Record).Sweepable,
+		rule: (*Verb).Rule, save: (*Save).Rule, sweepable: (*Record).Sweepable,
 	}
 }
 
@@ -42,6 +43,7 @@ type scenario struct {
 	otherContent bool // the second client sends different content under the same event ID
 	sliding      bool // duplicates extend the retention of a completed record
 	retain       bool // a job applies newPolicy to the stored record
+	gated        bool // claims may have a gate, and holders may save
 	newPolicy    Policy
 	without      []action // actions that the scenario excludes
 	depth        int      // the longest history tried
@@ -108,7 +110,7 @@ func scenarios() (all []scenario) {
 			without: []action{retainReads, retainCommits, claimsWithOutcome},
 		})
 	}
-	return append(all, retentionChangeScenarios(regrant, held)...)
+	return slices.Concat(all, retentionChangeScenarios(regrant, held), progressScenarios(regrant, held, capped, depth))
 }
 
 func TestNoHistoryBreaksAnInvariant(t *testing.T) {

@@ -73,6 +73,8 @@ func forgotten(r *Record) {
 	r.State, r.EndedAt, r.Digests = Forgotten, t0+1, nil
 }
 
+func progressOf(p Progress) func(*Record) { return func(r *Record) { r.Progress = p.Encode() } }
+
 // claimBy is a claim of the key with the same content, without an event time.
 func claimBy(who AttemptID, changes ...func(*Request)) Request {
 	r := Request{
@@ -118,5 +120,5 @@ func decideAndApply(t *testing.T, rec Record, r *Request, now Time) (via string,
 var swapNames = map[SwapKind]string{
 	BeginAnew: "begin anew", TakeOver: "take over", Renew: "renew", RecordOwn: "record own",
 	PutInDoubt: "put in doubt", ResolveComplete: "resolve complete", ResolveRetry: "resolve retry", Forget: "forget",
-	Slide: "slide", Retain: "retain",
+	Slide: "slide", Retain: "retain", SaveProgress: "save progress",
 }

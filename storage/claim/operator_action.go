@@ -54,7 +54,8 @@ func (v *Verb) alreadyApplied(rec *Record) bool {
 	case ResolveComplete:
 		return rec.State == Completed && rec.Completion.Same(v.Result)
 	case ResolveRetry:
-		return rec.State == Released && !rec.holdsBack()
+		// The retry of a record that was seen released is written once, or a delayed save could undo it.
+		return rec.State == Released && !rec.holdsBack() && (rec.reported() || v.State != Released)
 	case Forget:
 		return rec.State == Forgotten
 	case NoSwap, BeginAnew, TakeOver, Renew, RecordOwn, PutInDoubt, Slide, Retain, Redate, SaveProgress:

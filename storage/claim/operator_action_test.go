@@ -100,6 +100,9 @@ func TestOperatorActionNeedsTheExpectedFenceAndAValidState(t *testing.T) {
 			if row.verb.Kind == Forget {
 				want.Digests = nil
 			}
+			if row.verb.Kind == ResolveRetry {
+				want.Progress = (&Progress{Reported: row.rec.Attempt}).Encode()
+			}
 			if d := cmp.Diff(want, s); d != "" {
 				t.Errorf("swap (-want +got):\n%s", d)
 			}

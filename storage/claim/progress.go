@@ -2,6 +2,8 @@ package claim
 
 import (
 	"encoding/binary"
+	"math"
+	"slices"
 	"time"
 )
 
@@ -41,18 +43,27 @@ type Standing struct {
 
 // Failed reports whether the latest attempt has ended although the record still has its lease.
 func (r *Record) Failed() bool {
-	return r.State == InProgress && DecodeProgress(r.Progress).Reported == r.Attempt
+	return r.State == InProgress && r.reported()
 }
+
+// reported reports whether a save or an operator's retry has ended the latest attempt.
+func (r *Record) reported() bool { return DecodeProgress(r.Progress).Reported == r.Attempt }
 
 // ProgressAt returns the stored progress, with the latest grant added if it has crashed.
 func (r *Record) ProgressAt(now Time) Progress {
 	p := DecodeProgress(r.Progress)
-	if expired := r.Lapsed(now) || r.State == InDoubt; expired && p.Reported != r.Attempt {
+	if p.postdated(now) && p.NotBefore != Never {
+		p.NotBefore = 0
+	}
+	if expired := r.forfeited(now) || r.State == InDoubt; expired && p.Reported != r.Attempt {
 		p.Crashes++
 		p.At = min(r.LeaseUntil, now)
 	}
 	return p
 }
+
+// postdated reports whether p was written while the clock was ahead, which must not prolong a wait.
+func (p *Progress) postdated(now Time) bool { return p.At > now.Add(SkewMax) }
 
 // Standing returns the record's progress relative to now.
 func (r *Record) Standing(now Time) Standing {
@@ -60,7 +71,7 @@ func (r *Record) Standing(now Time) Standing {
 	s := Standing{Crashes: p.Crashes, Attempt: r.Attempt, GivenUp: p.NotBefore == Never, Note: p.Note}
 	switch {
 	case p.At == 0:
-	case p.At > now.Add(SkewMax): // it was written while the clock was ahead, which must not prolong a wait
+	case p.postdated(now):
 		s.Age = WindowMax
 	case s.GivenUp:
 		s.Age = max(0, now.Sub(p.At))
@@ -85,7 +96,7 @@ func takeOverStep(rec *Record, r *Request, now Time) Step {
 		return finalStep(Answer{Decision: Deferred, Standing: new(s), RetryAfter: s.DueIn, ExpiresAt: rec.ExpiresAt})
 	}
 	p := rec.ProgressAt(now)
-	p.NotBefore = 0 // this grant is the run that was due
+	p.NotBefore, p.Reported = 0, 0 // this grant is the run that was due, and it has not ended
 	step.Swap.Progress = p.Encode()
 	return step
 }
@@ -112,7 +123,7 @@ func (s *Save) Rule(rec *Record, now Time) (Reply, Swap) {
 	case !rec.Owner(s.Attempt, s.Fence) || !rec.unfinished():
 		reply.Status = Stale
 		return reply, Swap{}
-	case DecodeProgress(rec.Progress).Reported == rec.Attempt:
+	case rec.reported():
 		return reply, Swap{}
 	}
 	p := Progress{Reported: rec.Attempt, At: now, NotBefore: now.Add(s.Delay), Note: s.Note}
@@ -156,9 +167,9 @@ func DecodeProgress(b []byte) Progress {
 	}
 	b = b[1:]
 	var fields [5]uint64
-	for i := range fields {
+	for i, limit := range [...]uint64{math.MaxUint32, math.MaxUint32, math.MaxInt64, math.MaxInt64, math.MaxInt64} {
 		value, size := binary.Uvarint(b)
-		if size <= 0 {
+		if size <= 0 || value > limit {
 			return Progress{}
 		}
 		fields[i], b = value, b[size:]
@@ -168,7 +179,7 @@ func DecodeProgress(b []byte) Progress {
 	}
 	p := Progress{Crashes: uint32(fields[0]), Reported: uint32(fields[1]), At: Time(fields[2]), NotBefore: Time(fields[3])}
 	if fields[4] > 0 {
-		p.Note = b[:fields[4]]
+		p.Note = slices.Clip(b[:fields[4]])
 	}
 	return p
 }

@@ -268,7 +268,7 @@ func TestEachSwapKindWritesTheExpectedRecord(t *testing.T) {
 		{"RecordOwn", swapOf(RecordOwn, withResult(resultSold)), liveRecord(), []func(*Record){completedAt(at)}},
 		{"PutInDoubt", swapOf(PutInDoubt), with(liveRecord(), holdPolicy), []func(*Record){inDoubt}},
 		{"ResolveComplete", swapOf(ResolveComplete), with(liveRecord(), inDoubt), []func(*Record){completedAt(at)}},
-		{"ResolveRetry", swapOf(ResolveRetry), with(liveRecord(), inDoubt), []func(*Record){releasedAt(at)}},
+		{"ResolveRetry", swapOf(ResolveRetry), with(liveRecord(), inDoubt), []func(*Record){releasedAt(at), progressOf(Progress{Reported: 1})}},
 		{"Forget/DropsContentAndResultButKeepsFenceAndAttempt", swapOf(Forget),
 			with(liveRecord(), completed, func(r *Record) { r.EventTime = 9 }),
 			[]func(*Record){forgotten, func(r *Record) { r.EndedAt, r.Completion, r.EventTime = at, nil, 0 }}},

@@ -77,14 +77,15 @@ func (r *Record) Timeline(now Time) Timeline {
 	return t
 }
 
-// retriedAt returns when an operator released the latest attempt, or 0.
+// retriedAt returns when an operator last released the latest attempt, or 0.
 func (r *Record) retriedAt() Time {
 	t, _ := decodeHistory(r)
-	i := slices.IndexFunc(t.Entries, func(e Entry) bool { return e.Fence == r.Fence && e.Verb == ResolveRetry })
-	if i < 0 {
-		return 0
+	for _, e := range slices.Backward(t.Entries) {
+		if e.Fence == r.Fence && e.Verb == ResolveRetry {
+			return e.At
+		}
 	}
-	return t.Entries[i].At
+	return 0
 }
 
 func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {

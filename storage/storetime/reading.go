@@ -36,7 +36,7 @@ func (r Reading) For(rec *claim.Record) claim.Time {
 	switch {
 	case rec.Live(r.Now):
 		end = rec.LeaseUntil.Add(-claim.LeaseMin)
-	case rec.State == claim.Completed:
+	case rec.State == claim.Completed, rec.State == claim.Released && len(rec.Progress) > 0: // a retry is scheduled by the clock too
 		end = rec.ExpiresAt - 1
 	}
 	return max(r.Now, min(r.Latest(), end))

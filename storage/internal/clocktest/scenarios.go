@@ -22,6 +22,7 @@ func Run[H Host](t *testing.T, host func(*testing.T) H) {
 		"repair with a doubt":   recoveryAfterRepair,
 		"a jump back is undone": backAndForth,
 		"restart while suspect": restartWhileSuspect,
+		"a retry is scheduled":  scheduleWhileSuspect,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
