@@ -371,3 +371,21 @@ func TestOpeningABackupNamesTheRestoreAndLeavesItUnchanged(t *testing.T) {
 		t.Errorf("the backup has %v, %v, want %v", after, err, before)
 	}
 }
+
+func TestRestoreKeepsProgress(t *testing.T) {
+	t.Parallel()
+	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
+	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
+	rec := claimOne(t, s, "failed", testRng())
+	save := claim.Save{Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, GiveUp: true, Note: []byte("note")}
+	_, swap := save.Rule(&rec, rec.GrantedAt)
+	_, err := s.Replace(t.Context(), []claim.Swap{swap})
+	must(t, err)
+	_, err = s.Backup(t.Context(), "backup", 0)
+	must(t, err)
+	found, err := restoreAndOpen(t, fs, "backup", "again", clock).Get(t.Context(), []claim.Key{rec.Key})
+	must(t, err)
+	if got := found[0].Record.Standing(found[0].Now); !got.GivenUp || string(got.Note) != "note" {
+		t.Errorf("restored progress = %+v, want it given up with its note", got)
+	}
+}

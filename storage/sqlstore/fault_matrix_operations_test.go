@@ -156,6 +156,12 @@ func swapCall(kind claim.SwapKind, change ...func(*claim.Request)) storeCall {
 	}
 }
 
+func giveUp(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
+	sw := claim.NewSwap(claim.SaveProgress, &seen, nil)
+	sw.Progress, sw.Release = (&claim.Progress{Reported: seen.Attempt, NotBefore: claim.Never}).Encode(), true
+	return recordsOf(s.Replace(ctx, []claim.Swap{sw}))
+}
+
 func extendRetention(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
 	return recordsOf(s.Replace(ctx, []claim.Swap{claim.NewRetain(&seen, 2*seen.Policy.Window, 2*seen.Policy.Retention)}))
 }
@@ -388,6 +394,7 @@ func operations() map[string]operation {
 		"put_in_doubt":     {prepare: inDoubt, call: swapCall(claim.PutInDoubt), beforeLateDelivery: supersede},
 		"resolve_complete": {prepare: inDoubt, call: swapCall(claim.ResolveComplete), beforeLateDelivery: supersede},
 		"resolve_retry":    {prepare: inDoubt, call: swapCall(claim.ResolveRetry), beforeLateDelivery: supersede},
+		"save_progress":    {prepare: claimStep(), call: giveUp, beforeLateDelivery: supersede},
 		"forget":           {prepare: finished(smallResult()), call: swapCall(claim.Forget), beforeLateDelivery: supersede},
 		"slide":            {prepare: inSequence(finished(largeResult()), advanceClock(matrixLease)), call: swapCall(claim.Slide), beforeLateDelivery: supersede},
 		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // matches no row here; TestStorePassesTheClockJumpSuite applies it

@@ -87,6 +87,7 @@ func (h *historyRun) drawRequest(t *rapid.T, k claim.Key) claim.Request {
 		Policy:               rapid.SampledFrom(historyPolicies).Draw(t, "policy"),
 		AcceptNoCommonScheme: rapid.Bool().Draw(t, "no common scheme is fine"),
 		Sliding:              rapid.Bool().Draw(t, "sliding"),
+		Gate:                 rapid.SampledFrom(historyGates).Draw(t, "gate"),
 		Caller:               rapid.SampledFrom(historyCallers).Draw(t, "caller"),
 		Description:          rapid.SampledFrom(historyDescriptions).Draw(t, "description"),
 	}
@@ -99,6 +100,8 @@ func (h *historyRun) drawRequest(t *rapid.T, k claim.Key) claim.Request {
 	}
 	return r
 }
+
+var historyGates = []*claim.Gate{nil, {}, {CrashesMax: 1}, nil, {Restart: true}}
 
 var historyCallers = []claim.Caller{{}, {KeyID: "a"}, {KeyID: "b", Worker: "w\u00f6rker", TraceID: claim.TraceID{1}}}
 

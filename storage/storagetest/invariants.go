@@ -19,7 +19,7 @@ type Event struct {
 	Transition *claim.Transition
 	Reply      claim.Reply
 
-	Swap *claim.Swap // an update by a background job or an operator; it was applied if Before and After differ
+	Swap *claim.Swap // an update by a background job, an operator or a save; it was applied if Before and After differ
 }
 
 func (ev *Event) key() claim.Key {
@@ -68,6 +68,9 @@ func (k *keyHistory) check(ev *Event) error {
 	if !SameRecord(ev.Before, *after) && after.ExpiresAt < max(ev.Now, after.LeaseUntil).Add(after.Policy.Window) {
 		return fmt.Errorf("written, but expires within a window, at %v", after.ExpiresAt.Std())
 	}
+	if len(after.Progress) > 0 && (after.State == claim.Completed || after.State == claim.Forgotten) {
+		return fmt.Errorf("%s, but it has progress", after.State)
+	}
 	switch {
 	case ev.Request != nil:
 		return k.checkClaim(ev)
@@ -94,7 +97,7 @@ func (k *keyHistory) checkClaim(ev *Event) error {
 		if changed {
 			return k.checkSlide(ev, r.Sliding && a.ExpiresAt == ev.After.ExpiresAt)
 		}
-	case claim.HeldByOther, claim.Mismatch, claim.TooOld, claim.AttemptEnded:
+	case claim.HeldByOther, claim.Mismatch, claim.TooOld, claim.AttemptEnded, claim.Deferred:
 		if changed {
 			return fmt.Errorf("I4: a claim answered %s changed the record", a.Decision)
 		}
@@ -226,6 +229,13 @@ func (k *keyHistory) checkSwap(ev *Event) error {
 		return k.checkSlide(ev, true)
 	case claim.Retain:
 		return k.checkRetain(ev)
+	case claim.SaveProgress:
+		if ev.After.LeaseUntil != ev.Before.LeaseUntil || ev.After.ExpiresAt < ev.Before.ExpiresAt {
+			return fmt.Errorf("a save changed the lease or shortened the expiry")
+		}
+		if !ev.Swap.Release {
+			return nil
+		}
 	case claim.PutInDoubt:
 		if ev.Now < k.until {
 			return fmt.Errorf("I2: a live lease was put in doubt")

@@ -38,6 +38,10 @@ func TestCheckInvariantsNamesTheInvariantThatAHistoryBreaks(t *testing.T) {
 	changedStale.Version++
 	soon := first
 	soon.ExpiresAt = now.Add(time.Second)
+	doneWithProgress, save := done, saveOf(first, now, false)
+	doneWithProgress.Progress = save.Progress
+	cutShort := first
+	cutShort.LeaseUntil--
 	otherBytes := *result("one")
 	otherBytes.Body = []byte("other bytes, same sum")
 
@@ -63,6 +67,11 @@ func TestCheckInvariantsNamesTheInvariantThatAHistoryBreaks(t *testing.T) {
 			Now: now, Before: first, After: changedStale, Request: &two, Answer: claim.Answer{Decision: claim.Mismatch},
 		}}},
 		{"a resend that changes its grant", "I5", []Event{granted, grant(&own, now, first.Fence, first, changedStale)}},
+		{"deferred, but changed", "I4", []Event{granted, {
+			Now: now, Before: first, After: changedStale, Request: &two, Answer: claim.Answer{Decision: claim.Deferred},
+		}}},
+		{"completed with progress", "progress", []Event{granted, {Now: now, Before: first, After: doneWithProgress, Transition: &finishing, Reply: reply}}},
+		{"a save shortens the lease", "save", []Event{granted, {Now: now, Before: first, After: cutShort, Swap: &save}}},
 		{"expires within a window", "window", []Event{grant(&one, now, first.Fence, claim.Record{}, soon)}},
 	} {
 		err := CheckInvariants(c.history)
@@ -103,7 +112,7 @@ func TestRandomHistoriesReachEveryKindOfOutcome(t *testing.T) {
 	for _, want := range []string{
 		"GRANTED", "DUPLICATE", "IN_PROGRESS", "MISMATCH", "IN_DOUBT", "TOO_OLD", "ATTEMPT_ENDED", "takeover 1", "takeover 2",
 		"kind 1 OK", "kind 1 STALE", "kind 1 RESULT_CONFLICT", "kind 2 OK", "kind 2 STALE", "kind 3 OK", "kind 3 STALE",
-		"swap 5", "swap 6", "swap 7", "swap 8",
+		"swap 5", "swap 6", "swap 7", "swap 8", "DEFERRED", fmt.Sprintf("swap %d", claim.SaveProgress),
 	} {
 		if reached[want] == 0 {
 			t.Errorf("no history reached %s", want)

@@ -55,7 +55,7 @@ func Histories(t *testing.T, backends map[string]Backend) {
 func (h *historyRun) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"claim": h.claim, "claim again": h.claim, "transition": h.transition, "transition again": h.transition,
-		"verb": h.operatorAction, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain,
+		"verb": h.operatorAction, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain, "save": h.save,
 		"advance": h.advance, "to a boundary": h.boundary, "to another boundary": h.boundary, "clock goes back": h.rewindClock,
 		"sweep": h.sweep, "lapsed": h.lapsed, "read": h.read, "tally": h.tally, "reopen": h.reopen,
 	}
@@ -162,6 +162,22 @@ func (h *historyRun) operatorAction(t *rapid.T) {
 	ruling, s := v.Rule(&rec, h.now())
 	t.Logf("verb %d on %q: ruling %d", v.Kind, k.EventID, ruling)
 	if ruling == claim.SwapAllowed {
+		h.replace(t, &s, true)
+	}
+}
+
+// save reports a failure of a record's latest attempt.
+func (h *historyRun) save(t *rapid.T) {
+	k := h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress })
+	rec := h.stores.peek(k)[0]
+	save := claim.Save{
+		Key: k, Attempt: rec.AttemptID, Fence: rec.Fence,
+		Delay:   rapid.SampledFrom([]time.Duration{0, time.Second, 20 * time.Second}).Draw(t, "delay"),
+		GiveUp:  rapid.IntRange(0, 4).Draw(t, "gives up") == 4,
+		Note:    rapid.SliceOfN(rapid.Byte(), 0, claim.NoteBytesMax).Draw(t, "note"),
+		Release: rapid.Bool().Draw(t, "release"),
+	}
+	if _, s := save.Rule(&rec, h.now()); s.Kind != claim.NoSwap {
 		h.replace(t, &s, true)
 	}
 }

@@ -139,14 +139,14 @@ var replaceCases = []testCase{
 var swapKinds = []claim.SwapKind{
 	claim.BeginAnew, claim.TakeOver, claim.Renew, claim.RecordOwn,
 	claim.PutInDoubt, claim.ResolveComplete, claim.ResolveRetry, claim.Forget, claim.Slide,
-	claim.Retain,
+	claim.Retain, claim.SaveProgress,
 }
 
 // replaceMatrix tests each kind of swap. A swap is an update that Store.Replace applies only if the
 // record is still as the caller expects. Each kind is tried with the correct fencing token and
 // version, with values that are too low or too high, and with the requests from requestVariants.
 func replaceMatrix(e *env) {
-	var ops []opBuilder[claim.Swap]
+	ops := progressSwaps()
 	for _, kind := range swapKinds {
 		editRequest := otherAttempt
 		switch kind {

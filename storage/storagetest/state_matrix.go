@@ -29,6 +29,7 @@ type step func(e *env, recs []claim.Record) []claim.Record
 
 // A "lapsing" lease has expired when statesOf returns. Under "hold", or "capped" at one attempt, that
 // puts the event in doubt. A "begun-anew" record was claimed again after an operator forgot it.
+// A "failed" record has progress.
 var stateSpecs = []stateSpec{
 	{name: "live"},
 	{name: "live-hold", claim: hold},
@@ -43,6 +44,9 @@ var stateSpecs = []stateSpec{
 	{name: "released-capped", claim: capped, beforeExpiry: []step{releaseAll}},
 	{name: "taken-over", beforeExpiry: []step{releaseAll, swapAll(claim.TakeOver)}},
 	{name: "abandoned", claim: capped, beforeExpiry: []step{abandonAll}},
+	{name: "live-failed", beforeExpiry: []step{saveAll(false)}},
+	{name: "released-failed", beforeExpiry: []step{saveAll(true)}},
+	{name: "in-doubt-failed", claim: func(r *claim.Request) { short(r); hold(r) }, afterExpiry: []step{saveAll(false), swapAll(claim.PutInDoubt)}},
 	{name: "completed", beforeExpiry: []step{completeAll}},
 	{name: "completed-late", claim: short, afterExpiry: []step{completeAll}},
 	{name: "forgotten", beforeExpiry: []step{completeAll, swapAll(claim.Forget)}},

@@ -210,7 +210,7 @@ func tallyStates(e *env) {
 			c := storage.Counts{Keys: 1, Bytes: recordBytes(&rec)}
 			afterExpiry := c
 			switch {
-			case name == "lapsing-hold", name == "in-doubt":
+			case name == "lapsing-hold", strings.HasPrefix(name, "in-doubt"):
 				c.InDoubt, afterExpiry.InDoubt = 1, 1
 			case name == "live-hold":
 				c.Live, afterExpiry.InDoubt = 1, 1
@@ -236,8 +236,8 @@ func tallyStates(e *env) {
 	e.wantTally(testTenant, later)
 }
 
-// tallyBytes pins the size formula: 200 bytes plus the key, digests, content type, metadata and
-// stored body. Digests and metadata add one byte for their count and one for each length.
+// tallyBytes pins the size formula: 200 bytes plus the key, digests, progress, content type,
+// metadata and stored body. Digests and metadata add one byte for their count and one for each length.
 func tallyBytes(e *env) {
 	grant := func(consumer string, ds ...claim.Digest) claim.Record {
 		req := requestFor(claim.Key{Tenant: testTenant, Consumer: consumer, EventID: "0123456789"}, 1)
