@@ -140,7 +140,6 @@ func TestRetryClearsCrashesAndSchedules(t *testing.T) {
 			in.failRun("failed", &warifuv1.Failure{DueIn: durationpb.New(time.Hour)})
 			in.failRun("given-up", &warifuv1.Failure{GiveUp: true, Release: true})
 			in.failRun("waiting", &warifuv1.Failure{DueIn: durationpb.New(time.Hour), Release: true})
-			in.mustRelease("orders", "plain", in.mustStart("orders", "plain", attemptA))
 			retry(in)
 			retry(in) // changes nothing more
 
@@ -160,5 +159,17 @@ func TestRetryClearsCrashesAndSchedules(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestBulkRetrySkipsAReleasedClaimWithNothingToClear(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	in.mustRelease("orders", "plain", in.mustStart("orders", "plain", attemptA))
+	res := orPanic(in.adminClient("acme").ResolveClaims(t.Context(), &warifuv1.ResolveClaimsRequest{
+		Consumer: "orders", States: []warifuv1.State{warifuv1.State_STATE_RELEASED}, Action: warifuv1.BulkAction_BULK_ACTION_RETRY, Reason: "r",
+	}))
+	if res.GetMatched() != 0 {
+		t.Errorf("bulk retry = %v, want no match", res)
 	}
 }

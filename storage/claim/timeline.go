@@ -90,9 +90,9 @@ func (r *Record) retriedAt() Time {
 }
 
 func (r *Record) attemptEnd(now Time) (AttemptStatus, Time) {
-	switch p := DecodeProgress(r.Progress); {
-	case (r.State == InProgress || r.State == InDoubt) && p.Reported == r.Attempt:
-		return StatusFailed, p.At
+	switch {
+	case (r.State == InProgress || r.State == InDoubt) && r.reported():
+		return StatusFailed, DecodeProgress(r.Progress).At
 	case r.Live(now):
 		return StatusRunning, 0
 	case r.State == InProgress || r.State == InDoubt:

@@ -61,7 +61,7 @@ func TestClaimsCommandsShowAndClearProgress(t *testing.T) {
 	f.warifu("claims", "get", "loop", election, "--tenant", "dev", "--api-key-file", f.path(operatorKeyFile)).Want(t, exit.OK, election, "")
 
 	f.warifu("claims", "retry", "loop", "given-up", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "clears the event's crashes")
-	f.warifu("claims", "retry", "loop", "given-up", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "changes nothing")
+	f.warifu("claims", "retry", "loop", "given-up", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "no schedule to clear")
 	f.warifu("claims", "retry", "loop", "failed", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "the attempt has failed")
 	var counts struct{ Changed int }
 	if f.warifu("claims", "retry-all", "loop", "--states", "RELEASED", "--reason", "fixed", "--yes", "-o", "json").Decode(t, &counts); counts.Changed != 1 {

@@ -289,6 +289,9 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 		if v.Kind == claim.ResolveComplete && v.State != claim.InDoubt {
 			continue // a filter must not drop events that would still run
 		}
+		if v.Kind == claim.ResolveRetry && v.State == claim.Released && !rec.HoldsBack() {
+			continue // it has nothing to clear
+		}
 		if ruling, _ := v.Rule(rec, now); ruling == claim.SwapAllowed {
 			vs = append(vs, v)
 		}

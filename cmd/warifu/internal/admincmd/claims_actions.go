@@ -209,7 +209,7 @@ func (c *claimActionCommand) printConsequences(rec *warifuv1.ClaimRecord) {
 	case rec.GetProgress() != nil:
 		output.Row(c.sys.Stderr, "- the retry clears the event's crashes and its schedule, so that the next delivery runs; it does not replay a dead letter")
 	case rec.GetState() == warifuv1.State_STATE_RELEASED:
-		output.Row(c.sys.Stderr, "- the claim has no crashes and no schedule, so the retry changes nothing")
+		output.Row(c.sys.Stderr, "- the claim has no crashes and no schedule to clear")
 	}
 }
 
