@@ -1,6 +1,7 @@
 /** Claims with a gate, and the crashes and saved failures that defer them. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { Code } from "@connectrpc/connect";
 import { expect } from "vitest";
 import type { ClaimResponse, FailureSchema, GateSchema, Progress } from "../../src/gen/warifu/v1/claim_pb.js";
 import { Decision, State, Status } from "../../src/gen/warifu/v1/claim_pb.js";
@@ -141,6 +142,14 @@ function lateSaveTests(onBoth: OnBoth): void {
     expect(await save(s, owner, inTenMinutes)).toEqual([Status.STALE, State.IN_PROGRESS]);
   });
 
+  onBoth("a failed attempt's resent claim is not granted again", async (s) => {
+    const [event, owner] = await firstOwner(s, "plain", claimWithShortLease);
+    await save(s, owner, inTenMinutes);
+    await expect(gatedClaim(s, event, 1)).rejects.toMatchObject({ code: Code.FailedPrecondition });
+    await s.expireShortLease();
+    await expect(gatedClaim(s, event, 1)).rejects.toMatchObject({ code: Code.FailedPrecondition });
+  });
+
   for (const [consumer, state] of [["plain", State.IN_PROGRESS], ["hold", State.IN_DOUBT]] as const) {
     for (const release of [false, true]) {
       onBoth(`a save is accepted after the lease has expired: ${consumer}, release ${String(release)}`, async (s) => {
@@ -155,16 +164,17 @@ function lateSaveTests(onBoth: OnBoth): void {
 }
 
 function clearingTests(onBoth: OnBoth): void {
-  for (const saved of [true, false]) {
-    onBoth(`a delayed save does not undo an operator's retry: ${saved ? "released" : "in progress"}`, async (s) => {
+  for (const before of ["saved", "released", "in progress"]) {
+    onBoth(`a delayed save does not undo an operator's retry: ${before}`, async (s) => {
       const [event, owner] = await firstOwner(s, "plain");
       const failure = { giveUp: true, note, release: true };
-      if (saved) await save(s, owner, failure);
+      if (before === "saved") await save(s, owner, failure);
+      if (before === "released") await s.rpc.release(owner);
       await s.resolveRetry(event.consumer, event.eventId);
       expect(await save(s, owner, failure)).toEqual([Status.OK, State.RELEASED]);
       expect((await s.rpc.lookup(event)).record?.progress).toBeUndefined();
       const next = await gatedClaim(s, event, 2);
-      expect([next.decision, summaryOf(next.progress)]).toEqual([Decision.GRANTED, { crashes: 0, attempt: 2, givenUp: false, note: "" }]);
+      expect([next.decision, next.progress]).toEqual([Decision.GRANTED, undefined]);
     });
   }
 

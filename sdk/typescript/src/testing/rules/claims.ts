@@ -5,9 +5,9 @@
 
 import type { Description, Digest, Takeover } from "../../api/event.js";
 import { mergeDigests, mismatch } from "./digests.js";
-import { type Gate, type Standing, defers, progressPast, standingOf } from "./progress.js";
+import { type Gate, type Standing, defers, progressPast, reported, standingOf } from "./progress.js";
 import type { Entry, Found, Micros, StoredResult, Terms } from "./record.js";
-import { atCap, completed, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
+import { atCap, completed, effectiveState, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
 
 /** A validated claim. */
 export interface ClaimInput {
@@ -99,6 +99,9 @@ function decide(found: Found, input: ClaimInput, now: Micros): Step {
 }
 
 function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros): Step {
+  const failed = reported(found) && effectiveState(found, now) !== "IN_DOUBT";
+  // A second run by the same attempt would skip its schedule.
+  if (own && failed && input.record === undefined) return { answer: { decision: "ATTEMPT_ENDED" } };
   if (live(found, now)) {
     if (!own) return { answer: { decision: "IN_PROGRESS", left: found.leaseUntil - now, expiresAt: found.expiresAt } };
     if (input.record === undefined) return { answer: granted(found, false, now) };

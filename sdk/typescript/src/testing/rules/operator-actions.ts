@@ -3,7 +3,7 @@
  * does not allow the action. All are idempotent.
  */
 
-import { holdsBack, progressAfterRetry } from "./progress.js";
+import { holdsBack, progressAfterRetry, reported } from "./progress.js";
 import type { Entry, Found, Micros, StoredResult } from "./record.js";
 import { completed, effectiveState, extendExpiry, live, sameResult, unfinished } from "./record.js";
 
@@ -16,7 +16,7 @@ export function resolvedDone(found: Found, result: StoredResult, now: Micros): E
 
 /** Releases an unfinished event, and clears its crashes and its schedule. */
 export function resolvedRetry(found: Found, now: Micros): Entry | undefined {
-  if (found?.state === "RELEASED" && !holdsBack(found)) return found;
+  if (found?.state === "RELEASED" && reported(found) && !holdsBack(found)) return found;
   if (found === undefined || !unfinished(found)) return undefined;
   return extendExpiry({ ...found, state: "RELEASED", endedAt: now, progress: progressAfterRetry(found) }, now);
 }

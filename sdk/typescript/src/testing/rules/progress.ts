@@ -67,7 +67,8 @@ export function defers(gate: Gate, { crashes, dueIn, givenUp }: Standing): boole
 /** Returns the progress that a takeover stores once it has passed the gate. That grant is the run that was due. */
 export function progressPast(gate: Gate, found: Entry, now: Micros): Progress | undefined {
   const progress = gate.restart ? undefined : progressAt(found, now);
-  return progress && { ...progress, notBefore: undefined };
+  if (progress?.at === undefined) return undefined; // no attempt has failed or crashed since the last retry
+  return { ...progress, reported: 0, notBefore: undefined };
 }
 
 /** After an operator's retry the attempt counts as reported, so that its delayed save cannot undo the retry. */
