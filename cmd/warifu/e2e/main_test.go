@@ -246,6 +246,8 @@ type claimResponse struct {
 	Result struct {
 		Result []byte
 	}
+	Results  []struct{ Save struct{ Status, State string } }
+	Progress struct{ Note []byte }
 }
 
 // call sends one request to the claim service, as curl would.
