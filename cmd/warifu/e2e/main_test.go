@@ -246,7 +246,9 @@ type claimResponse struct {
 	Result struct {
 		Result []byte
 	}
-	Results  []struct{ Save struct{ Status, State string } }
+	Results []struct {
+		Save struct{ Status, State string }
+	}
 	Progress struct{ Note []byte }
 }
 
