@@ -106,10 +106,10 @@ func saveBugs() []plantedBug {
 		})},
 		{"a delayed save undoes a retry", "LoopRegrant", "save: it undoes", func(r *rules) {
 			inSwap(ResolveRetry, func(_, next *Record, _ Time) { next.Progress = nil })(r)
-			r.rule = retryIsDoneIf(func(rec *Record) bool { return rec.State == Released && !rec.holdsBack() })
+			r.rule = retryIsDoneIf(func(rec *Record) bool { return rec.State == Released && !rec.HoldsBack() })
 		}},
 		{"a delayed save undoes the retry of a released event", "GateRegrant", "save: it undoes", func(r *rules) {
-			r.rule = retryIsDoneIf(func(rec *Record) bool { return rec.State == Released && !rec.holdsBack() })
+			r.rule = retryIsDoneIf(func(rec *Record) bool { return rec.State == Released && !rec.HoldsBack() })
 		}},
 		{"a retry leaves a released event its schedule", "LoopRegrant", "retry", func(r *rules) {
 			r.rule = retryIsDoneIf(func(rec *Record) bool { return rec.State == Released })
