@@ -87,7 +87,7 @@ type BulkAction int32
 
 const (
 	BulkAction_BULK_ACTION_UNSPECIFIED BulkAction = 0
-	// As RESOLUTION_RETRY. A RELEASED claim matches only if it has crashes or a schedule.
+	// As RESOLUTION_RETRY. A RELEASED claim matches a filter only if it has crashes or a schedule.
 	BulkAction_BULK_ACTION_RETRY  BulkAction = 1
 	BulkAction_BULK_ACTION_FORGET BulkAction = 2
 	// Applies only to claims in doubt.

@@ -2051,7 +2051,7 @@ export enum BulkAction {
   UNSPECIFIED = 0,
 
   /**
-   * As RESOLUTION_RETRY. A RELEASED claim matches only if it has crashes or a schedule.
+   * As RESOLUTION_RETRY. A RELEASED claim matches a filter only if it has crashes or a schedule.
    *
    * @generated from enum value: BULK_ACTION_RETRY = 1;
    */

@@ -1,1 +1,0 @@
-import{Rn as e,rn as t,rr as n,s as r}from"./index-Df76Fn9_.js";n();var i=e(),a={[r.ACTIVE]:[`Active`,`green`],[r.SUSPENDED]:[`Suspended`,`yellow`],[r.DELETING]:[`Deleting`,`red`],[r.DELETED]:[`Deleted`,`gray`]};function o({state:e}){let[n,r]=a[e]??[`Unknown`,`gray`];return i.jsx(t,{variant:`light`,color:r,children:n})}export{o as t};

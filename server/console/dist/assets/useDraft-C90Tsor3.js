@@ -1,1 +1,0 @@
-import{rr as e,ur as t}from"./index-Df76Fn9_.js";var n=t(e(),1);function r(e){let[t,r]=n.useState({applied:e,typed:e});return t.applied!==e&&r({applied:e,typed:e}),[t.typed,t=>r({applied:e,typed:t})]}export{r as t};
