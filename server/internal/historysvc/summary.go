@@ -163,7 +163,7 @@ func deliverySentence(d *deliveries.Entry) string {
 		return subject + " held back as IN_DOUBT."
 	case claim.TooOld:
 		return subject + " rejected as TOO_OLD, because the event time is before the retention period or a restore."
-	case claim.Undecided, claim.Granted, claim.Unprotected, claim.AttemptEnded:
+	case claim.Undecided, claim.Granted, claim.Unprotected, claim.AttemptEnded, claim.Deferred:
 	}
 	return ""
 }
