@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/json"
+	"maps"
 	"os"
 	"strings"
 	"testing"
@@ -10,23 +11,23 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// The SDKs store their own state, such as crash counts, as events under warifu/. With Hold, or at
+// The SDKs store their own state, such as an election, as events under warifu/. With Hold, or at
 // the attempt limit, an expired lease blocks an event until an operator resolves it. The SDKs' events
 // are exempt from both. HoldMax is unrelated: it limits how long one attempt may extend its lease.
 func TestOnlySDKBookkeepingEventsAreExemptFromHold(t *testing.T) {
 	t.Parallel()
 	hash := strings.Repeat("a0", 32)
 	strict := claim.Policy{Hold: true, AttemptsMax: 3, ResultBytesMax: 7}
-	var sdk struct{ Names map[string]string }
+	var sdk struct{ Names, Released map[string]string }
 	data, err := os.ReadFile("../../../sdk/vectors/consumer/bookkeeping.json")
 	if err == nil {
 		err = json.Unmarshal(data, &sdk)
 	}
-	if err != nil || len(sdk.Names) == 0 {
+	if err != nil || len(sdk.Names) == 0 || len(sdk.Released) == 0 {
 		t.Fatalf("the SDK vectors list no event names (error %v)", err)
 	}
 	cases := map[string]bool{"warifu/crash/order-1": false, "warifu/order/" + hash: false, "x/warifu/crash/" + hash: false, "warifu/crash/" + hash + "0": false}
-	cases["warifu/crash/"+hash+"/active"] = true
+	maps.Copy(sdk.Names, sdk.Released)
 	for _, id := range sdk.Names {
 		cases[id] = true
 	}
