@@ -255,8 +255,7 @@ func testRestartDuringOutage(t *testing.T, g target, losesConnection bool) {
 	s.verifyOrderPerKey()
 }
 
-// The handler fails after its effect. Each new worker gets another grant, but must release it
-// without a run, because the retry is not due yet.
+// The handler fails after its effect. No new worker gets a grant, because the retry is not due yet.
 func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
 	forEachTarget(t, loopTargets(), func(t *testing.T, g target) {
 		s := newDeployScenario(t, g, queueOptions{})
@@ -264,16 +263,19 @@ func TestDeploysAddNoRunToAMessageThatFailsAfterItsEffect(t *testing.T) {
 		s.sendOrdered("k", 2, event{FailAfterEffect: true})
 		for deploy := range 4 {
 			w := s.startWorker("")
-			s.await("the grant to end", func() bool {
-				if deploy == 0 {
-					return strings.Contains(w.Output(), "handler failed")
-				}
-				record := must(s.claims("get", "--output", "json", "regrant", s.events[0]))(t)
-				return strings.Contains(record, "RELEASED") && strings.Contains(strings.ReplaceAll(record, " ", ""), fmt.Sprint(`"attempt":`, deploy+1))
-			})
+			if deploy == 0 {
+				s.wantLogLine("handler failed")
+			} else {
+				s.awaitFromLastWorker("delivered", 1)
+				time.Sleep(2 * time.Second) // a deferred claim leaves no trace; the worker sends one each second
+			}
 			if s.stopWorker(w); len(s.ledger("effect", "")) != 1 || strings.Contains(w.Output(), "runs alone") {
 				t.Fatalf("effects after %d deploys = %v, want one, and no message treated as a crash", deploy, s.ledger("effect", ""))
 			}
+		}
+		record := must(s.claims("get", "--output", "json", "regrant", s.events[0]))(t)
+		if !strings.Contains(strings.ReplaceAll(record, " ", ""), `"attempt":1`) {
+			t.Errorf("record = %s, want only one attempt", record)
 		}
 	})
 }

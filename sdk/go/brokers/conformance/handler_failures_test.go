@@ -169,13 +169,17 @@ func TestMessageThatCrashesAnInboxWorkerIsDeadLettered(t *testing.T) {
 	forEachTarget(t, targets, func(t *testing.T, g target) {
 		s := newScenario(t, g, queueOptions{})
 		s.useInbox()
+		s.tuning.RetryPeriod = 30 * time.Second // longer than a redelivery, so that the last try must wait
 		s.superviseCrashes()
 		s.verifyExactlyOnce()
+		if len(s.ledger("parked", "")) == 0 {
+			t.Error("the message was not parked for its last try")
+		}
 	})
 }
 
 // superviseCrashes sends a message that kills its worker, among healthy ones. It restarts the worker
-// until all are acknowledged. The message must be parked in the retry queue on its way.
+// until all are acknowledged.
 func (s *scenario) superviseCrashes() {
 	const crashesMax = 8
 	s.sendRounds(1)
@@ -191,9 +195,6 @@ func (s *scenario) superviseCrashes() {
 		}
 		return len(missing(s.messages, s.ledger("settled", ""))) == 0
 	})
-	if len(s.ledger("parked", "")) == 0 {
-		s.t.Error("the message was not parked")
-	}
 }
 
 // Without Skip, these leading messages would stop the worker.
