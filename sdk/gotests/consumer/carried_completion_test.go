@@ -83,15 +83,15 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.useNewServer(closeMayFail{r.T})
 		r.stopInOutage(warifu.Completion{Body: []byte("paid")}, "a")
-		parked := <-r.broker.parking
+		parked := await(r, r.broker.parking)
 		r.send("a")
 		r.start()
 		elapse(500 * time.Millisecond)
 		r.broker.parking <- parked
 		elapse(time.Minute)
 		r.wantEffects("a")
-		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" || got.Attempt != 2 {
-			r.Errorf("record = %+v, want the carried result, stored by attempt 2", got)
+		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" || got.Attempt != 1 {
+			r.Errorf("record = %+v, want the carried result, and no second grant", got)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 			runLoopTest(t, func(r *loopTest) {
 				r.useNewServer(closeMayFail{r.T})
 				r.stopInOutage(warifu.Completion{}, "a")
-				carrier := <-r.broker.parking
+				carrier := await(r, r.broker.parking)
 				for _, id := range numberedIDs("e", 150) {
 					r.broker.parking <- consumer.Message{ID: id, Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
 				}
@@ -184,7 +184,7 @@ func TestCarriedCompletionIsNotUsedForOtherContent(t *testing.T) {
 		r.useNewServer(closeMayFail{r.T})
 		r.stopInOutage(warifu.Completion{}, "a")
 		r.server.Forget("orders", "a")
-		parked := <-r.broker.parking
+		parked := await(r, r.broker.parking)
 		parked.Key = "k" // it waits behind another parked copy
 		r.broker.parking <- consumer.Message{ID: "b", Key: "k", Headers: map[string]string{consumer.HeaderRetryAt: "99999999999999"}}
 		r.broker.parking <- parked

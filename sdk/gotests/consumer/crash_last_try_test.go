@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,86 +12,241 @@ import (
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
-// A message that has crashed workers three times is parked (copied to a retry queue), and gets one last
-// try, alone. For it, the loop claims a second event, the crash marker, and completes a third, the crash
-// record "/tried". If the marker's lease then expires, the loop infers a crash and dead-letters the
-// message. Most of these tests expire it for other reasons. parkedCrashCopy returns a copy of "a" that
-// is due for its last try, and its argument tells the copies of different deliveries apart.
+// After three crashes, the loop parks a message (copies it to a retry queue). One retry period after the crash, the event
+// gets a last try, alone. A crash in that try dead-letters all of its messages.
 
-// loseLeaseInOutage makes the next handler run start an outage, and wait until that ends its lease.
-func (r *loopTest) loseLeaseInOutage() <-chan *warifutest.Fault {
-	outages := make(chan *warifutest.Fault, 1)
-	var started atomic.Bool
-	r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
-		if !started.Swap(true) {
-			outages <- r.server.StoreOutage()
-			<-ctx.Done()
-		}
-		return ctx.Err()
+func (r *loopTest) wantParkedForCrashes(n int) {
+	r.Helper()
+	if r.wantEffects(); r.countLogLines("message parked", "reason=CRASHED") != n {
+		r.Fatalf("log = %q, want %d messages parked as CRASHED", r.logLines, n)
 	}
-	return outages
 }
 
-func TestDeploysDuringOutagesAreNotCrashesOfDuplicates(t *testing.T) {
+// parkForLastTry leaves copies of "a" that are due for its last try. No worker is running.
+func (r *loopTest) parkForLastTry(copies int) {
+	r.Helper()
+	r.cfg.RetryPeriod = 2 * time.Minute
+	r.simulateCrashes(3, "a")
+	r.sendRedelivered(slices.Repeat([]string{"a"}, copies)...)
+	r.runFor(10 * time.Second)
+	r.wantParkedForCrashes(copies)
+	elapse(2 * time.Minute)
+}
+
+// sendRedelivered sends messages that have been delivered once. The broker redelivers them after each release.
+func (r *loopTest) sendRedelivered(ids ...string) {
+	r.broker.deliveryLimit = 100
+	for _, id := range ids {
+		r.broker.source <- consumer.Message{Topic: "orders", ID: id, Raw: 1}
+	}
+}
+
+// sendUnparkable sends a message whose copy can hold a reason, but not a schedule.
+func (r *loopTest) sendUnparkable() {
+	r.cfg.RetryPeriod, r.broker.headerBytesMax, r.broker.settings.Topic = 10*time.Minute, 25, "orders"
+	r.sendRedelivered("a")
+}
+
+func TestLastTryComesOnePeriodAfterTheThirdCrash(t *testing.T) {
+	for name, send := range map[string]func(*loopTest){
+		"parked":            func(r *loopTest) { r.sendRedelivered("a") },
+		"duplicates":        func(r *loopTest) { r.sendRedelivered("a", "a", "a") },
+		"too large to park": (*loopTest).sendUnparkable,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithEachHandler(t, func(r *loopTest) {
+				r.server.Clock.Advance(24 * time.Hour) // the store's clock must not matter
+				r.cfg.RetryPeriod, r.cfg.Concurrency = 10*time.Minute, 2
+				r.simulateCrashes(3, "a")
+				send(r)
+				r.send("b")
+				for range 3 { // restarts do not move the time
+					r.runFor(3 * time.Minute)
+				}
+				r.wantEffects("b")
+				r.runFor(2 * time.Minute)
+				r.wantEffects("a", "b")
+				r.wantDeadLetterCount(0)
+			})
+		})
+	}
+}
+
+func TestThirdCrashCostsOneClaimAndTakesNoGrant(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		r.useNewServer(closeMayFail{r.T})
-		r.broker.deliveryLimit, r.cfg.RetryPeriod = 100, time.Minute
 		r.simulateCrashes(3, "a")
-		held := []consumer.Message{parkedCrashCopy("1f"), parkedCrashCopy("2e")}
-		for range 2 { // each copy gets a last try in turn
-			client := r.server.Client()
-			r.cfg.Handler = consumer.Service(client, r.handle)
-			outages := r.loseLeaseInOutage()
-			r.broker.parking <- held[0]
-			r.start()
-			outage := <-outages
-			if elapse(time.Minute); r.stop() != nil {
-				r.Fatal(r.stop())
-			}
-			_ = client.Close() // fails, because the outage left calls unsent
-			outage.End()
-			held = append(held[1:], <-r.broker.parking)
+		r.start()
+		elapse(2 * time.Minute) // the parked copies have been read
+		before := r.server.Requests()
+		r.send("a")
+		elapse(10 * time.Second)
+		r.wantParkedForCrashes(1)
+		if calls, record := r.server.Requests()-before, r.server.Lookup("orders", "a"); calls != 1 || record.Attempt != 3 {
+			r.Errorf("%d calls, record %+v; want 1 call and no fourth attempt", calls, record)
 		}
-		r.beforeEffect, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
-		r.broker.parking <- held[0]
-		r.start()
-		elapse(5 * time.Minute)
-		r.wantEffects("a")
-		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestWorkersOwnLostMarkerReleaseIsNotACrash(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		r.useNewServer(closeMayFail{r.T})
-		r.cfg.Handler = consumer.Service(r.server.Client(), r.handle) // the outage must not open the breaker of r.client
-		outages := r.loseLeaseInOutage()
-		r.simulateCrashes(3, "a")
-		r.broker.parking <- parkedCrashCopy("1f")
-		r.start()
-		outage := <-outages
-		elapse(time.Minute)
-		outage.End()
-		r.claimElsewhere(crashMarkerOfA) // as if the release did not arrive
-		elapse(5 * time.Minute)
+func TestCrashInTheLastTryDeadLettersAllCopiesAndAReplayRunsOne(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.broker.settings.Replay = true
+		r.parkForLastTry(3)
+		r.simulateCrashes(1, "a")
+		r.runFor(time.Minute)
+		r.wantEffects()
+		if r.wantDeadLetterCount(3); r.countLogLines("runs alone") > 0 {
+			r.Error("a copy stopped other handlers for another last try")
+		}
+		r.wantReplay(consumer.ReplayOptions{Reasons: []consumer.Reason{consumer.ReasonCrashed}}, consumer.ReplayResult{Replayed: 3})
 		r.wantEffects("a")
-		r.wantDeadLetterCount(0)
 	})
 }
 
-func TestDeployBeforeTheLastTryRunsIsNotACrash(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		tried := crashMarkerOfA + "/tried1fx0" // the crash record of the copy "1f"
-		r.broker.deliveryLimit = 100
-		r.simulateCrashes(3, "a")
-		r.claimElsewhere(tried) // the worker gets no confirmation of its crash record
-		r.broker.parking <- parkedCrashCopy("1f")
+func TestCrashInTheLastTryDeadLettersARedelivery(t *testing.T) {
+	for name, send := range map[string]func(*loopTest){
+		"counted":           func(r *loopTest) { r.sendRedelivered("a") },
+		"not counted":       func(r *loopTest) { r.send("a") },
+		"too large to park": (*loopTest).sendUnparkable,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithEachHandler(t, func(r *loopTest) {
+				r.simulateCrashes(4, "a")
+				send(r)
+				r.runFor(time.Minute)
+				r.wantEffects()
+				r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
+			})
+		})
+	}
+}
+
+// Each restart takes longer than the retry period, so every redelivery looks like a message that was sent again.
+func TestCrashLoopEndsAlthoughRestartsOutlastThePeriod(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.cfg.RetryPeriod = time.Minute
+		r.simulateCrashes(7, "a")
+		elapse(5 * time.Minute)
+		r.send("a")
 		r.runFor(10 * time.Second)
 		r.wantEffects()
-		r.simulateCrashes(1, "a", crashMarkerOfA) // as if its releases were lost
-		r.recordCompleted(tried)
+		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
+	})
+}
+
+// An operator has fixed the handler, and publishes the message again.
+func TestDeadLetterThatIsSentAgainRuns(t *testing.T) {
+	for name, c := range map[string]struct {
+		crashes, count int // count is 0 if the broker does not count deliveries
+		after          time.Duration
+	}{
+		"crashed":              {crashes: 4, count: 1},
+		"crashed, not counted": {crashes: 4, after: 2 * time.Minute},
+		"failed":               {count: 1},
+		"failed, not counted":  {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithEachHandler(t, func(r *loopTest) {
+				r.cfg.RetryPeriod, r.broker.firstCount = 2*time.Minute, min(c.crashes, 2)
+				r.simulateCrashes(c.crashes, "a")
+				r.failHandlerFor("", 5*time.Second, consumer.Permanent(errHandler))
+				r.send("a")
+				r.runFor(10 * time.Second)
+				r.wantDeadLetterCount(1)
+				elapse(c.after)
+				r.broker.firstCount = c.count
+				r.send("a")
+				r.runFor(10 * time.Second)
+				r.wantEffects("a")
+			})
+		})
+	}
+}
+
+func TestReplaySkipsADeadLetterThatCrashedThePreviousReplay(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.broker.settings.Replay = true
+		r.parkForLastTry(1)
+		r.simulateCrashes(1, "a")
+		r.runFor(time.Minute)
+		r.broker.dead = append(r.broker.dead, consumer.Message{ID: "b"})
+		r.simulateCrashes(1, "a") // in a replay
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
+		r.wantEffects("b")
+		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})
+		r.wantEffects("a", "b")
+	})
+}
+
+func TestLastTryComesAtOnceWithoutARetryPeriod(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.simulateCrashes(3, "a")
+		r.sendUnparkable()
+		r.cfg.RetryPeriod, r.cfg.MaxAttempts = 0, 5
 		r.runFor(time.Minute)
 		r.wantEffects("a")
+	})
+}
+
+// Each worker loses Warifu during its last try, and stops before the outage ends.
+func TestDeploysDuringOutagesAreNotCrashesOfTheLastTry(t *testing.T) {
+	for name, c := range map[string]struct {
+		leaseLost bool // the handler runs until the outage has ended its lease
+		copies    int
+	}{"finished": {false, 1}, "cancelled": {true, 1}, "cancelled, with a duplicate": {true, 2}} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.useNewServer(closeMayFail{r.T})
+				r.parkForLastTry(c.copies)
+				outages := make(chan *warifutest.Fault, 1)
+				r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
+					if outages <- r.server.StoreOutage(); c.leaseLost {
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				}
+				for range c.copies {
+					client := r.server.Client()
+					r.cfg.Handler = consumer.Service(client, r.handle)
+					r.start()
+					outage := await(r, outages)
+					if elapse(time.Minute); r.stop() != nil {
+						r.Fatal(r.stop())
+					}
+					_ = client.Close() // fails, because the outage left calls unsent
+					outage.End()
+				}
+				r.beforeEffect, r.cfg.Handler = nil, consumer.Service(r.client, r.handle)
+				r.runFor(5 * time.Minute)
+				r.wantEffects("a")
+				r.wantDeadLetterCount(0)
+			})
+		})
+	}
+}
+
+// await fails the test if nothing arrives within ten minutes.
+func await[T any](r *loopTest, c <-chan T) (value T) {
+	r.Helper()
+	select {
+	case value = <-c:
+	case <-time.After(10 * time.Minute):
+		r.Fatalf("no %T has arrived; log %q", value, r.logLines)
+	}
+	return value
+}
+
+func TestLastTryThatOutlastsItsLeaseIsNoCrash(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.parkForLastTry(2)
+		duplicate := await(r, r.broker.parking)
+		r.beforeEffect = func(context.Context, *consumer.Message) error { time.Sleep(50 * time.Second); return nil }
+		r.start()
+		elapse(35 * time.Second)
+		r.server.Clock.Advance(time.Minute) // a clock step expires the lease while the handler runs
+		r.broker.parking <- duplicate
+		elapse(2 * time.Minute)
+		r.wantEffects("a")
+		r.wantDeadLetterCount(0)
 	})
 }
 
@@ -109,12 +265,13 @@ func TestSlowLastTryRunsAloneThroughout(t *testing.T) {
 					return nil
 				}
 				// One other event is running when the last try is due, and one arrives during the last try.
-				r.simulateCrashes(3, "a")
+				r.parkForLastTry(1)
+				lastTry := await(r, r.broker.parking)
 				r.simulateCrashes(crashes, "early", "late")
 				r.send("early")
 				r.start()
 				elapse(10 * time.Second)
-				r.broker.parking <- parkedCrashCopy("1f")
+				r.broker.parking <- lastTry
 				elapse(130 * time.Second)
 				r.send("late")
 				elapse(5 * time.Minute)
@@ -133,7 +290,7 @@ func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
 			}
 			return warifu.Retryable(ctx.Err())
 		}
-		r.broker.parking <- parkedCrashCopy("1f")
+		r.parkForLastTry(1)
 		r.start()
 		elapse(5 * time.Second)
 		r.send("b")
@@ -141,32 +298,5 @@ func TestHungLastTryBlocksOthersOnlyForTheStallTimeout(t *testing.T) {
 		r.wantEffects()
 		elapse(10 * time.Second)
 		r.wantEffects("b")
-	})
-}
-
-// After two crashes, an event runs alone too, but keeps other handlers out for at most 30s.
-func TestHungIsolatedRunBeforeTheLastTryBlocksOthersBriefly(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		r.makeHandlerHang(true)
-		r.simulateCrashes(2, "hung")
-		r.send("hung")
-		r.start()
-		elapse(time.Second)
-		r.send("b")
-		elapse(31 * time.Second)
-		r.wantEffects("b")
-	})
-}
-
-func TestDeadLetterThatIsPublishedAgainRuns(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		r.crashInLastTry()
-		r.broker.parking <- consumer.Message{ID: "a", Headers: map[string]string{consumer.HeaderReason: string(consumer.ReasonCrashed)}}
-		r.start()
-		elapse(10 * time.Second)
-		r.wantAllAckedWithDeadLetters(consumer.ReasonCrashed)
-		r.send("a")
-		elapse(10 * time.Second)
-		r.wantEffects("a")
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/digest"
 	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
@@ -198,6 +199,7 @@ type loopTest struct {
 	// beforeEffect runs at the start of the handler. If it returns an error, there is no effect.
 	beforeEffect func(context.Context, *consumer.Message) error
 	wrap         func(consumer.Handler) consumer.Handler // applied to the handler of each worker that starts
+	inbox        *testInbox                              // nil with a Service handler
 	// stop ends Run and returns its error.
 	stop func() error
 
@@ -223,6 +225,11 @@ func (r *loopTest) countLogLines(parts ...string) (n int) {
 		}
 	}
 	return n
+}
+
+// eventOf returns the event of a message without a body.
+func eventOf(id string) warifu.Event {
+	return warifu.Event{Consumer: "orders", ID: id, Digests: []warifu.Digest{digest.Raw(nil)}}
 }
 
 func numberedIDs(prefix string, n int) (ids []string) {
@@ -299,6 +306,23 @@ func (r *loopTest) start() {
 			time.Sleep(time.Second)
 		}
 	})
+}
+
+// runFor starts a worker, and stops it after d.
+func (r *loopTest) runFor(d time.Duration) {
+	r.Helper()
+	r.start()
+	if elapse(d); r.stop() != nil {
+		r.Fatal(r.stop())
+	}
+}
+
+// recordCompleted completes the event directly, as an operator or another worker would.
+func (r *loopTest) recordCompleted(id string) {
+	r.Helper()
+	if _, err := r.client.Record(r.Context(), eventOf(id), warifu.Completion{}); err != nil {
+		r.Fatal(err)
+	}
 }
 
 func (r *loopTest) send(ids ...string) {

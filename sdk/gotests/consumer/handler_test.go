@@ -126,22 +126,3 @@ func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
 		}
 	})
 }
-
-// After two crashes, the loop claims a second event, the crash marker, to detect a third. A full store
-// refuses that new record, and still grants the event. Here the marker's claim fails because it has
-// less time than the event's.
-func TestInterruptedEventDoesNotRunWithoutItsCrashMarker(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		r.simulateCrashes(2, "a")
-		r.cfg.Handler = consumer.Service(r.server.Client(warifu.WithTimeout(time.Minute)), r.handle)
-		slow := r.server.Slow(1<<30, 6*time.Second, warifutest.CallClaim)
-		r.send("a")
-		r.start()
-		elapse(time.Minute)
-		r.wantEffects()
-		slow.End()
-		elapse(time.Minute)
-		r.wantEffects("a")
-		r.wantAllAckedWithDeadLetters()
-	})
-}

@@ -76,7 +76,14 @@ func TestInboxAppliesOnceAndPausesWhileItsDatabaseIsUnusable(t *testing.T) {
 	})
 }
 
-func memoryInbox(t *testing.T) (*inbox.Inbox, sqltx.DB[*sql.Conn]) {
+// testInbox is an inbox on SQLite, in memory.
+type testInbox struct {
+	*inbox.Inbox
+	db   sqltx.DB[*sql.Conn]
+	pool *sql.DB
+}
+
+func newTestInbox(t *testing.T) *testInbox {
 	t.Helper()
 	db, err := sql.Open("sqlite", ":memory:")
 	if err != nil {
@@ -90,15 +97,33 @@ func memoryInbox(t *testing.T) (*inbox.Inbox, sqltx.DB[*sql.Conn]) {
 	if err := errors.Join(errNew, errDDL, err); err != nil {
 		t.Fatal(err)
 	}
-	return in, sqltx.SQLiteDB(db)
+	return &testInbox{in, sqltx.SQLiteDB(db), db}
+}
+
+// useInbox replaces the Service handler.
+func (r *loopTest) useInbox() {
+	r.inbox = newTestInbox(r.T)
+	r.cfg.Handler = consumer.Inbox(r.inbox.Inbox, r.inbox.db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
+		return r.handle(ctx, m, warifu.Grant{})
+	})
+}
+
+// runWithEachHandler runs test with a Service handler and with an inbox.
+func runWithEachHandler(t *testing.T, test func(*loopTest)) {
+	t.Helper()
+	t.Parallel()
+	t.Run("service", func(t *testing.T) { runLoopTest(t, test) })
+	t.Run("inbox", func(t *testing.T) {
+		runLoopTest(t, func(r *loopTest) {
+			r.useInbox()
+			test(r)
+		})
+	})
 }
 
 func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		in, db := memoryInbox(r.T)
-		r.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
-			return r.handle(ctx, m, warifu.Grant{})
-		})
+		r.useInbox()
 		r.failHandlerFor("", 70*time.Second, errHandler)
 		r.send("a")
 		r.start()
@@ -110,8 +135,8 @@ func TestInboxFailureHasNoEffectAndIsRetriedByTime(t *testing.T) {
 
 func TestInboxRejectionIsAcknowledgedWithoutItsWrites(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		in, db := memoryInbox(r.T)
-		r.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, _ *consumer.Message, tx *sql.Conn) (warifu.Completion, error) {
+		in := newTestInbox(r.T)
+		r.cfg.Handler = consumer.Inbox(in.Inbox, in.db, func(ctx context.Context, _ *consumer.Message, tx *sql.Conn) (warifu.Completion, error) {
 			_, err := tx.ExecContext(ctx, "CREATE TABLE effects (id TEXT)") // fails if an earlier event's write has stayed
 			return warifu.Completion{Outcome: warifu.Rejected}, err
 		})
@@ -124,10 +149,10 @@ func TestInboxRejectionIsAcknowledgedWithoutItsWrites(t *testing.T) {
 
 func TestUnavailableErrorOfANestedInboxIsAnOrdinaryFailure(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
-		in, db := memoryInbox(r.T)
+		in := newTestInbox(r.T)
 		r.cfg.MaxAttempts = 3
 		r.beforeEffect = func(ctx context.Context, _ *consumer.Message) error {
-			_, err := inbox.Run(ctx, in, db, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, *sql.Conn) (warifu.Completion, error) {
+			_, err := inbox.Run(ctx, in.Inbox, in.db, warifu.Event{Consumer: "inner", ID: "x"}, func(context.Context, *sql.Conn) (warifu.Completion, error) {
 				return warifu.Completion{}, consumer.Unavailable(errHandler)
 			})
 			if !warifu.IsRetryable(err) {
@@ -147,8 +172,8 @@ func TestUnavailableErrorOfANestedInboxIsAnOrdinaryFailure(t *testing.T) {
 func TestBatchWithAnInboxAppliesEachEventOnce(t *testing.T) {
 	t.Parallel()
 	runFunctionInstance(t, warifutest.Policy{}, func(f *functionInstance) {
-		in, db := memoryInbox(f.t)
-		f.cfg.Handler = consumer.Inbox(in, db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
+		in := newTestInbox(f.t)
+		f.cfg.Handler = consumer.Inbox(in.Inbox, in.db, func(ctx context.Context, m *consumer.Message, _ *sql.Conn) (warifu.Completion, error) {
 			return f.handle(ctx, m, warifu.Grant{})
 		})
 		// A success, its duplicate, the same ID with another body, and a panic.

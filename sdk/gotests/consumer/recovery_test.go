@@ -2,8 +2,6 @@ package consumer_test
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"testing"
 	"time"
 
@@ -57,24 +55,18 @@ func TestRecoveryParksAnEventThatKeepsCrashingItsWorker(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{Hold: true})
 		r.useRecoveryLookup()
-		for _, id := range []string{"charged", "kills"} {
-			// The first two crashes, after each of which an operator allowed a retry.
-			for range 2 {
-				r.claimElsewhere(id)
-				r.server.ResolveRetry("orders", id)
-			}
-			// The third crash. A worker that runs an interrupted event alone also claims a marker event for it.
-			// If both leases expire, no other event can have caused the crash.
-			marker := fmt.Sprintf("warifu/crash/%x", sha256.Sum256([]byte(id)))
-			r.simulateCrashes(1, id, marker)
-			r.send(id)
-			// Before a run, the loop claims the marker to read it. It must release it, or a later worker would see another crash.
-			defer func() {
-				if got := r.server.Lookup("orders", marker).State; id == "kills" && got != warifu.StateReleased {
-					r.Errorf("the crash marker of %s is %s, want it released", id, got)
+		noEffect := warifu.WithRecovery(0, func(context.Context, warifu.Doubt) (warifu.Completion, bool, error) {
+			return warifu.Completion{}, false, nil
+		})
+		for range 3 {
+			for _, id := range []string{"charged", "kills"} {
+				if err := consumer.CrashInService(r.Context(), r.client, eventOf(id), noEffect); err != nil {
+					r.Fatal(err)
 				}
-			}()
+			}
+			elapse(31 * time.Second)
 		}
+		r.send("charged", "kills")
 		r.start()
 		elapse(30 * time.Second)
 		if s := r.consumer.Stats(); s.Parked != 1 || s.Duplicates != 1 {

@@ -182,19 +182,6 @@ func TestProducerCannotSetTheRetryState(t *testing.T) {
 	})
 }
 
-func TestEventThatCrashedThreeTimesRunsAgainAfterThePeriod(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		r.cfg.RetryPeriod = 10 * time.Minute
-		r.simulateCrashes(3, "a")
-		r.send("a")
-		r.start()
-		elapse(9 * time.Minute)
-		r.wantEffects()
-		elapse(2 * time.Minute)
-		r.wantEffects("a")
-	})
-}
-
 // The period is 4 minutes. The handler recovers after 7, of which the 5 in the gap must not count.
 func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
 	for name, gap := range map[string]func(*loopTest){
@@ -214,23 +201,6 @@ func TestTimeWithoutRetriesDoesNotCountTowardsThePeriod(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestDuplicatesOfASlowFailureDoNotMultiplyThePeriod(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		const duplicates = 8
-		r.beforeEffect = func(context.Context, *consumer.Message) error {
-			time.Sleep(20 * time.Second)
-			return warifu.Retryable(errHandler)
-		}
-		r.cfg.RetryPeriod = 20 * time.Minute
-		r.send(slices.Repeat([]string{"a"}, duplicates)...)
-		r.start()
-		elapse(r.cfg.RetryPeriod)
-		r.wantDeadLetterCount(0)
-		elapse(r.cfg.RetryPeriod + 2*time.Minute) // one duplicate's first run can come after the others' last
-		r.wantDeadLetterCount(duplicates)
-	})
 }
 
 // "a" fails for 70 minutes, of which an hour is a reported outage. The other 10 are within the period.
@@ -255,5 +225,64 @@ func TestDuplicatesDoNotUseUpThePeriodDuringAnOutage(t *testing.T) {
 		elapse(80 * time.Minute)
 		r.wantDeadLetterCount(0)
 		r.wantEffects("a", "b")
+	})
+}
+
+// An ordered message never moves to the retry queue, so only the record has its retry schedule.
+func TestDeploysDoNotRestartThePeriodOfAnOrderedMessage(t *testing.T) {
+	const period = 12 * time.Minute
+	for name, c := range map[string]struct {
+		err           error
+		inbox, costly bool          // costly: a run may have had an effect, so there are only five
+		lifetime      time.Duration // of each worker
+		deploysMax    int
+	}{
+		"no effect":           {err: warifu.Retryable(errHandler), lifetime: 3 * time.Minute, deploysMax: 6},
+		"unknown outcome":     {err: errHandler, costly: true, lifetime: 3 * time.Minute, deploysMax: 6},
+		"frequent deploys":    {err: errHandler, costly: true, lifetime: 14 * time.Second, deploysMax: 90},
+		"inbox":               {err: errHandler, inbox: true, lifetime: 3 * time.Minute, deploysMax: 6},
+		"short-lived workers": {err: warifu.Retryable(errHandler), lifetime: 20 * time.Second, deploysMax: 72},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				if c.inbox {
+					r.useInbox()
+				}
+				r.cfg.RetryPeriod, r.broker.deliveryLimit = period, 200
+				r.failHandlerFor("", forever, c.err)
+				r.sendKeyed("k", "a")
+				deploys := 0
+				for ; deploys <= c.deploysMax && len(r.broker.state().dead) == 0; deploys++ {
+					r.start()
+					if elapse(c.lifetime); r.stop() != nil {
+						r.Fatal(r.stop())
+					}
+				}
+				if deploys < int(period/c.lifetime) || deploys > c.deploysMax {
+					r.Errorf("the dead letter took %d deploys, want %d to %d", deploys, int(period/c.lifetime), c.deploysMax)
+				}
+				// The last run logs a dead letter instead of a failure.
+				if runs := r.countLogLines("handler failed") + 1; c.costly && runs != 5 || r.countLogLines("runs alone") > 0 {
+					r.Errorf("%d runs in %d deploys, want 5 if costly, and none counted as a crash", runs, deploys)
+				}
+			})
+		})
+	}
+}
+
+// The two workers retry for 3 + 14 minutes of the 20. The handler recovers 75 minutes after the start.
+func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.cfg.RetryPeriod, r.broker.deliveryLimit = 20*time.Minute, 100
+		r.failHandlerFor("", 75*time.Minute, warifu.Retryable(errHandler))
+		r.sendKeyed("k", "a")
+		r.start()
+		if elapse(3 * time.Minute); r.stop() != nil {
+			r.Fatal(r.stop())
+		}
+		elapse(time.Hour)
+		r.start()
+		elapse(14 * time.Minute)
+		r.wantEffects("a")
 	})
 }

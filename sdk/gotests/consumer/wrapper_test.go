@@ -50,26 +50,87 @@ func TestCallThatOutlivesItsWrapperLearnsOfAnExpiredLease(t *testing.T) {
 	})
 }
 
-// "a" has crashed two workers, so it runs alone, under a second claim called its crash marker. The
-// wrapper also handles "a/receipt", which gives the second effect.
+// The wrapper also handles "a/mail", which gives the second effect.
 func TestWrapperRunsTwoEventsOfAnInterruptedMessage(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
+	runWithEachHandler(t, func(r *loopTest) {
 		r.simulateCrashes(2, "a")
+		r.cfg.Handler = twoEventHandler{r.cfg.Handler}
+		r.sendRedelivered("a")
+		r.runFor(time.Minute)
+		r.wantEffects("a", "a")
+	})
+}
+
+// Each wrapper must leave the failures reported: they are no crashes, and they end in a dead letter.
+func TestFailuresUnderAWrapperAreReported(t *testing.T) {
+	type handle = func(context.Context, warifu.Event, *consumer.Message) consumer.Attempt
+	for name, wrap := range map[string]func(handle) handle{
+		"calls twice": func(inner handle) handle {
+			return func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+				if first := inner(ctx, e, m); !first.Failed {
+					return first
+				}
+				return inner(ctx, e, m)
+			}
+		},
+		"calls concurrently": func(inner handle) handle {
+			return func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+				other := make(chan consumer.Attempt, 1)
+				go func() { other <- inner(ctx, e, m) }()
+				own := inner(ctx, e, m)
+				if second := <-other; second.Failed {
+					return second
+				}
+				return own
+			}
+		},
+		"fails for two events": func(inner handle) handle {
+			return func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+				second := e
+				second.ID += "/mail"
+				first := inner(ctx, e, m)
+				if last := inner(ctx, second, m); last.Failed {
+					return last
+				}
+				return first
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithEachHandler(t, func(r *loopTest) {
+				r.cfg.RetryPeriod, r.cfg.Handler = 5*time.Minute, wrapper{r.cfg.Handler, wrap(r.cfg.Handler.Handle)}
+				runs := r.failureTimes(warifu.Retryable(errHandler))
+				r.sendRedelivered("a")
+				r.start()
+				elapse(299 * time.Second)
+				r.wantDeadLetterCount(0)
+				elapse(time.Minute)
+				r.wantAllAckedWithDeadLetters(consumer.ReasonHandlerFailed)
+				if len(runs()) > 60 || r.countLogLines("runs alone") > 0 {
+					r.Errorf("runs at %v, log %q; want at most 60 and no crash", runs(), r.logLines)
+				}
+			})
+		})
+	}
+}
+
+func TestErrorThatAWrapperDropsIsNoCrash(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
 		inner := r.cfg.Handler
 		r.cfg.Handler = wrapper{inner, func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
-			first := inner.Handle(ctx, e, m)
-			if first.Result.Accepted {
-				e.ID += "/receipt"
-				inner.Handle(ctx, e, m)
+			if a := inner.Handle(ctx, e, m); !a.Failed {
+				return a
 			}
-			return first
+			return consumer.Attempt{Result: warifu.Result{Accepted: true}}
 		}}
-		r.send("a")
-		r.start()
-		elapse(time.Minute)
-		r.wantEffects("a", "a")
-		if got := r.server.Lookup("orders", crashMarkerOfA).State; got != warifu.StateReleased {
-			r.Errorf("the crash marker is %v, want it released", got)
+		r.failHandlerFor("", 5*time.Minute, errHandler)
+		for range 6 {
+			r.sendRedelivered("a")
+			r.runFor(time.Minute)
+		}
+		r.wantEffects("a")
+		if r.wantAllAckedWithDeadLetters(); r.countLogLines("runs alone") > 0 {
+			r.Errorf("log = %q, want no crash", r.logLines)
 		}
 	})
 }

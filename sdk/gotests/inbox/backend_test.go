@@ -40,14 +40,14 @@ func forEachBackend(t *testing.T, run func(t *testing.T, s *stockDB)) {
 // stockDB is a database with an inbox table and a stock table that events change.
 type stockDB struct {
 	dbLocation
-	cfg         inbox.Config
-	begin       func(ctx context.Context) (testTx, error)
-	pool        sqltx.Tx
-	run         func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
-	conn        func(ctx context.Context) (tx sqltx.Tx, release func(), err error)
-	addAttempts func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error)
-	close       func()
-	observer    *stockDB // has separate connections, so it sees only committed data
+	cfg      inbox.Config
+	begin    func(ctx context.Context) (testTx, error)
+	pool     sqltx.Tx
+	run      func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
+	conn     func(ctx context.Context) (tx sqltx.Tx, release func(), err error)
+	sideRow  func(in *inbox.Inbox, id string) sideRow
+	close    func()
+	observer *stockDB // has separate connections, so it sees only committed data
 }
 
 // dbLocation identifies a database. It can be passed to another process.
@@ -153,8 +153,8 @@ func bind[T any](s *stockDB, db sqltx.DB[T]) {
 		tx, err := db.Begin(ctx)
 		return testTx{tx.Tx, tx.Commit, tx.Rollback}, err
 	}
-	s.addAttempts = func(ctx context.Context, in *inbox.Inbox, id string, delta int) (int, error) {
-		return consumer.AddAttempt(ctx, in, db, "stock", id, delta)
+	s.sideRow = func(in *inbox.Inbox, id string) sideRow {
+		return consumer.SideRow[T]{Inbox: in, DB: db, Consumer: "stock", EventID: id}
 	}
 	s.run = func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error) {
 		if h == nil {
