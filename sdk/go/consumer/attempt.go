@@ -83,7 +83,8 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 		return
 	}
 	in.Kind, in.Delay = classify(&e, result, in.At), retryAfter(result.Err)
-	if a.deferred && in.Kind == delivery.InProgress {
+	// A wrapping handler may go on after a failure. The record that has deferred its next claim has the schedule.
+	if a.deferred && (in.Kind == delivery.InProgress || in.Kind == delivery.Failed && a.gated && j.unreported == nil) {
 		j.deferral(&a.found, in)
 		return
 	}
