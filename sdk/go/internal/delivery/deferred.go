@@ -36,7 +36,9 @@ func (m *machine) restartsReplay() bool {
 func (m *machine) sentAgain() bool {
 	arrivedLater := m.in.Age > m.in.Now.Sub(m.arrivedAt)
 	firstDelivery := m.Count == 1 || m.Count == 0 && m.in.GivenUp // some brokers do not count deliveries
-	longAfter := m.policy.RetryPeriod > 0 && m.in.Age >= m.policy.RetryPeriod
+	// Each crash after the last try doubles that time, or restarts that outlast the period would never end.
+	doublings := max(int(m.in.Crashes)-(parkAtCrashes+1), 0)
+	longAfter := m.policy.RetryPeriod > 0 && m.in.Age>>doublings >= m.policy.RetryPeriod
 	return m.Origin == Source && arrivedLater && (firstDelivery || longAfter)
 }
 
