@@ -43,6 +43,9 @@ func TestMismatchedOrIncompleteClaimReplyIsRejected(t *testing.T) {
 		"recorded":      claim(func(r *warifuv1.ClaimResponse) { r.Grant.Recorded = !r.GetGrant().GetRecorded() }),
 		"no result":     claim(func(r *warifuv1.ClaimResponse) { r.Decision = warifuv1.Decision_DECISION_DUPLICATE }),
 		"empty":         claim(func(r *warifuv1.ClaimResponse) { proto.Reset(r) }),
+		"deferral without a gate": claim(func(r *warifuv1.ClaimResponse) {
+			r.Decision, r.Progress = warifuv1.Decision_DECISION_DEFERRED, &warifuv1.Progress{}
+		}),
 		"unknown outcome": claim(func(r *warifuv1.ClaimResponse) {
 			r.Decision, r.Result = warifuv1.Decision_DECISION_DUPLICATE, &warifuv1.StoredResult{Outcome: 9}
 		}),
@@ -64,6 +67,29 @@ func wantErrReply(t *testing.T, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, ErrReply) || !errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrUnavailable) {
 		t.Errorf("%s = %v, want ErrReply with an unknown outcome, and not ErrUnavailable", what, err)
+	}
+}
+
+func TestMalformedSaveReplyIsRejected(t *testing.T) {
+	t.Parallel()
+	read := func(edit func(*warifuv1.SaveResponse, *warifuv1.SaveAnswer)) error {
+		answer := &warifuv1.SaveAnswer{Status: warifuv1.Status_STATUS_OK, Consumer: "c", EventId: "e"}
+		results := []*warifuv1.SaveResult{{Result: &warifuv1.SaveResult_Save{Save: answer}}}
+		reply := &warifuv1.SaveResponse{ProtocolVersion: protocolVersion, Results: results}
+		edit(reply, answer)
+		return readSave(&Grant{Consumer: "c", EventID: "e"}, reply).orNil()
+	}
+	if err := read(func(*warifuv1.SaveResponse, *warifuv1.SaveAnswer) {}); err != nil {
+		t.Fatalf("a valid reply = %v", err)
+	}
+	for name, edit := range map[string]func(*warifuv1.SaveResponse, *warifuv1.SaveAnswer){
+		"version":   func(r *warifuv1.SaveResponse, _ *warifuv1.SaveAnswer) { r.ProtocolVersion++ },
+		"no result": func(r *warifuv1.SaveResponse, _ *warifuv1.SaveAnswer) { r.Results = nil },
+		"consumer":  func(_ *warifuv1.SaveResponse, a *warifuv1.SaveAnswer) { a.Consumer = "another" },
+		"event":     func(_ *warifuv1.SaveResponse, a *warifuv1.SaveAnswer) { a.EventId = "another" },
+		"status":    func(_ *warifuv1.SaveResponse, a *warifuv1.SaveAnswer) { a.Status = 99 },
+	} {
+		wantErrReply(t, name, read(edit))
 	}
 }
 
