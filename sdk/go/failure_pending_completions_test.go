@@ -130,7 +130,7 @@ func TestPendingCompletionsAreBoundedInMemory(t *testing.T) {
 	done := preparedCompletion{Completion: Completion{Body: make([]byte, 1<<10), Metadata: map[string]string{"k": string(make([]byte, 4000))}}}
 	n := 0
 	for ; n < pendingBytesMax/4000; n++ {
-		if !r.retain(&Grant{EventID: strconv.Itoa(n)}, done) {
+		if !r.retain(pendingCompletion{grant: Grant{EventID: strconv.Itoa(n)}, done: done}) {
 			break
 		}
 	}
