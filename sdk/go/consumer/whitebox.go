@@ -16,11 +16,13 @@ import (
 
 // This file is for the tests in sdk/gotests.
 
-// The types that an inbox's side row needs.
 type (
+	// SideRow is an event's progress in an inbox.
 	SideRow[T any] = attempts.Row[T]
-	Gate           = progress.Claim
-	Failure        = progress.Failure
+	// Gate is the argument of SideRow.Begin.
+	Gate = progress.Claim
+	// Failure is the argument of SideRow.Save.
+	Failure = progress.Failure
 )
 
 var errNoCrash = errors.New("no attempt has begun")
