@@ -14,9 +14,10 @@ import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, War
 import type { Observing } from "./api/observing.js";
 import { type ClientOptions, configOf } from "./api/options.js";
 import type { Policy } from "./api/policy.js";
+import { loopCallOf, type Save } from "./api/progress.js";
 import type { UnprotectedStats } from "./api/settlement.js";
 import { CallGate } from "./claim/call-gate.js";
-import { ClaimLifecycle } from "./claim/lifecycle.js";
+import { ClaimLifecycle, releaseTimeoutMs } from "./claim/lifecycle.js";
 import { type DoContext, runGranted, runUnprotected } from "./do/do.js";
 import { Lease, LeaseRenewer } from "./do/lease-renewal.js";
 import { PolicyCache } from "./failure-policy/policy-cache.js";
@@ -30,6 +31,7 @@ import { type Try, Failure, invalid, notAppliedError } from "./transport/errors.
 import {
   attemptOf, checkClaim, checkMs, checkText, copyEvent, prepareCompletion, sendOmittingLargeResult, withId,
 } from "./transport/request.js";
+import { progressFound } from "./transport/response.js";
 import { sanitizeCompletion } from "./transport/sanitize-completion.js";
 import { type ClientTransport, newTransport } from "./transport/transport.js";
 
@@ -59,6 +61,8 @@ export class Client implements Doer, AsyncDisposable {
   readonly #transport: ClientTransport;
   readonly #gate = new CallGate();
   #closing: Promise<void> | undefined;
+  readonly #save: Save = (grant, failed, signal) =>
+    this.#gate.call("release", { signal, timeoutMs: releaseTimeoutMs }, (scope) => this.#claims.save(scope, grant, failed));
 
   /** Use `createClient`. */
   constructor(options: ClientOptions) {
@@ -140,9 +144,13 @@ export class Client implements Doer, AsyncDisposable {
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const claimAndRun = async (scope: Scope): Promise<Try<Result>> => {
-      const attempt = attemptOf(options);
+      const loop = loopCallOf(options);
+      const reporting = loop?.beforeClaim(this.#save);
+      if (reporting) await reporting;
+      const attempt = attemptOf(options, loop?.gate);
       const claim = await this.#claims.claimOrRecover(scope, event, attempt, options?.recovery);
       if (claim instanceof Failure) return claim;
+      if (loop) loop.found = progressFound.get(claim);
       const tracedHandler = traceHandler(scope, handler);
       if (claim.decision === "GRANTED") {
         return runGranted(this.#doContext(scope, attempt.generatedId), scope, claim.grant, options, tracedHandler);

@@ -1,10 +1,11 @@
 /**
- * The steps of a claim's lifecycle: claim, extend, complete and release. Each step goes to the server, or to the
- * journal if the client is failing open. It also updates the local state that decides claims during an outage.
+ * The steps of a claim's lifecycle: claim, extend, complete, release and save. Each step goes to the server, or to
+ * the journal if the client is failing open. It also updates the local state that decides claims during an outage.
  */
 
 import type { Recovery } from "../api/call.js";
 import type { Claim, Grant, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
+import type { FailedRun } from "../api/progress.js";
 import { AbandonedAttempts } from "../failure-policy/abandoned-attempts.js";
 import type { Abandoner } from "../failure-policy/abandoner.js";
 import { FailureHandler } from "../failure-policy/failure-policy.js";
@@ -20,7 +21,7 @@ import { type Try, Failure } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
 import { claimWithRecovery } from "./recovery.js";
 
-const releaseTimeoutMs = 5000;
+export const releaseTimeoutMs = 5000;
 
 /** The time that `close` allows for abandoned attempts if earlier steps have used up its timeout. */
 const abandonCloseMinMs = 1000;
@@ -41,7 +42,8 @@ export class ClaimLifecycle {
     const claimCalls = new ClaimCalls(runner, (grant, generatedId) => this.releaseUnused(grant, null, generatedId));
     this.#abandoner = claimCalls.abandoner;
     this.pending = new PendingCompletions(runner, (scope, grant, prepared) => this.complete(scope, grant, prepared));
-    this.#abandoned = new AbandonedAttempts(runner, claimCalls.abandoner, this.release.bind(this));
+    this.#abandoned = new AbandonedAttempts(runner, claimCalls.abandoner, (scope, grant, failed) =>
+      failed ? this.#save(scope, grant, failed) : this.release(scope, grant));
     this.failures = new FailureHandler(runner, policies, claimCalls, this.pending);
   }
 
@@ -102,11 +104,30 @@ export class ClaimLifecycle {
       return failure;
     }
     const failure = await this.calls.release(scope, grant);
+    this.#noteRelease(grant, failure);
+    return failure;
+  }
+
+  async #save(scope: Scope, grant: ProtectedGrant, failed: FailedRun): Promise<Failure | undefined> {
+    const failure = await this.calls.save(scope, grant, failed);
+    if (failed.release) this.#noteRelease(grant, failure);
+    return failure;
+  }
+
+  #noteRelease(grant: ProtectedGrant, failure: Failure | undefined): void {
     if (failure === undefined) this.failures.local.released(grant);
     if (failure === undefined || failure.kind === "STALE") {
       this.failures.local.ended(grant, undefined);
       this.#abandoner.released(grant);
     }
+  }
+
+  /** Reports a failure under a gated grant. If the server has not answered, it returns why, and resends in the background. */
+  async save(scope: Scope, grant: ProtectedGrant, failed: FailedRun): Promise<Failure | undefined> {
+    const failure = await this.#save(scope, grant, failed);
+    if (failure === undefined || isConclusive(failure)) return undefined;
+    this.#runner.config.logger.warn("warifu: cannot report a failure", { consumer: grant.consumer, error: failure.error() });
+    await this.#abandoned.resend(grant, failed);
     return failure;
   }
 

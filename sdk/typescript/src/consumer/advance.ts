@@ -5,7 +5,7 @@ import { ConfigError } from "./broker.js";
 import { settleTimeMs } from "./delivery/delays.js";
 import type { Effect, Signal } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
-import { step, type Stepped } from "./delivery/step.js";
+import { step } from "./delivery/step.js";
 import { isUnavailable } from "./handler.js";
 import type { Job } from "./job.js";
 import { isSuperseded } from "./lineage.js";
@@ -16,32 +16,31 @@ import { eventName } from "./position-reuse.js";
 const freshRuns = 4;
 const freshDeliveries = 10_000;
 
-/** `cancel` is the signal that ends handlers. */
-export function advance(job: Job, input: Input, cancel: AbortSignal): Effect {
+export function advance(job: Job, input: Input): Effect {
   const { loop, place } = job;
   const stepped = step(loop.rules, job.state, input, {
     now: Date.now(),
     random: Math.random(),
     stopping: loop.stopped(),
-    cancelled: cancel.aborted,
+    cancelled: loop.abort.signal.aborted,
     revoked: job.revoked(),
     behind: place.keyUnknown !== true && place.turn?.signal.aborted === false,
     finished: job.finished !== undefined && (!job.revoked() || loop.broker.copiesRevoked === true),
+    unreported: job.unreported !== undefined,
     superseded: isSuperseded(job),
     paused: job.paused,
     outage: loop.detector.pause !== undefined || job.trail.inPause === true, // the pause may have ended just now
     crowded: job.window.crowded(job),
     fresh: loop.handlerRuns < freshRuns * loop.settings.concurrency && loop.stats.received < freshDeliveries,
     accepted: loop.accepted(),
-    memory: loop.crashes.get(job.identity.id),
   });
   job.state = stepped.state;
-  for (const signal of stepped.signals ?? []) perform(job, signal, stepped);
+  for (const signal of stepped.signals ?? []) perform(job, signal);
   return stepped.next;
 }
 
-function perform(job: Job, signal: Signal, { state, memory, next }: Stepped): void {
-  const { loop, window, identity, cause } = job;
+function perform(job: Job, signal: Signal): void {
+  const { loop, window, identity, cause, state } = job;
   switch (signal) {
     case "pause-fetching": {
       job.paused = true;
@@ -58,12 +57,6 @@ function perform(job: Job, signal: Signal, { state, memory, next }: Stepped): vo
     case "yield":
       window.yield(job);
       break;
-    case "remember":
-      if (memory) loop.crashes.set(identity.id, memory);
-      break;
-    case "forget":
-      loop.crashes.delete(identity.id);
-      break;
     case "delay-isolation":
       loop.settledAt = performance.now() + settleTimeMs;
       break;
@@ -74,6 +67,6 @@ function perform(job: Job, signal: Signal, { state, memory, next }: Stepped): vo
       loop.stop.abort(cause instanceof ConfigError ? cause : new ConfigError(messageOf(cause), { cause }));
       break;
     default:
-      logSignal(job, signal, next.delayMs);
+      logSignal(job, signal);
   }
 }

@@ -1,37 +1,51 @@
 /** Runs one attempt at a message: it takes a handler slot and the isolation locks, and applies the handler timeout. */
 
+import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
+import type { Progress } from "../api/progress.js";
 import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { isOmittedResultError } from "../transport/sanitize-completion.js";
-import { Admitter, unwrapPostponed } from "./admission.js";
+import { deadline } from "../runtime/clock.js";
+import { version } from "../version.js";
+import { AttemptClient } from "./attempt-client.js";
+import { AttemptProgress, sendReport } from "./attempt-progress.js";
 import type { RecordStore } from "./bookkeeping.js";
 import { classify, invalidCompletionLine, isUnreachable, retryAfterMs } from "./classify.js";
-import type { Effect } from "./delivery/effect.js";
+import type { ClaimEffect, Isolation } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
+import { decodeSchedule } from "./delivery/schedule.js";
 import { type Attempt, isUnavailable } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
-import { HandlerTimeoutError, mixedVersionsError, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { HandlerTimeoutError, mixedVersionsError, type ServiceClient, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
+import { awaitParked, mayHaveUnreadCopies } from "./unread-copies.js";
 import { unlessAborted } from "./wait.js";
 
-/** How long an isolated handler may block other messages. */
+/** How long an isolated handler may block other messages. A single crash is usually not the message's fault. */
+const briefIsolationMs = 5000;
 const fullIsolationMs = 30_000;
 
-export async function claim(job: Job, effect: Effect): Promise<Input> {
+const crashed = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
+
+export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   const startTick = beginTrail(job);
   const { event, qualified } = eventsOf(job);
   const runner = new AttemptRunner(job, effect, qualified);
-  const attempt = await runner.run(event);
-  if (attempt === undefined) return { kind: "interrupted", applied: runner.finished };
-  let result: Attempt | undefined = unwrapPostponed(attempt);
-  job.record = runner.records;
-  if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, runner.reuseCertain);
-  if (result === undefined) return { kind: "renamed" };
+  const { progress } = runner;
+  let result = await runner.run(event);
+  if (result === undefined) return { kind: "interrupted", applied: runner.finished };
+  if (result.outcome === "MISMATCH" && qualified !== undefined) result = await requalify(job, event, runner.records, runner.reuseCertain);
+  if (result === undefined) return { kind: "outdated" };
   const { kind, cause } = classify(event, result, Date.now());
-  job.cause = cause;
+  const saves = kind === "failed" || kind === "permanent" || kind === "unavailable";
+  if (progress.failed && !saves) await sendReport(job); // the lease was lost, or a wrapping handler has dropped the error
+  if (progress.deferred && kind === "in-progress") return deferral(job, progress.deferred);
+  // A look at the record before the run is due must not replace the error for which the message waits.
+  const looked = (kind === "in-progress" || kind === "undecided") && job.state.schedule.next > Date.now();
+  if (!looked) job.cause = cause;
   if (kind === "accepted" && cause !== undefined) job.warn(invalidCompletionLine, { error: cause });
   if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) job.warn("recovery lookup failed", { error: cause });
   const { succeeded, failed } = count(job, result);
@@ -55,7 +69,22 @@ export async function claim(job: Job, effect: Effect): Promise<Input> {
     costly: failed && (timedOut || (!rolledBack && !isRetryable(cause))),
     counts: job.trail.counts === true,
     atFault: job.trail.atFault === true,
+    ...(saves && progress.failed && { gated: true, ...inputOf(job, progress.failed) }),
   };
+}
+
+async function deferral(job: Job, found: Progress): Promise<Input> {
+  if (found.crashes > 0 && mayHaveUnreadCopies(job.loop, found.ageMs)) {
+    await awaitParked(job.loop);
+    return { kind: "outdated" };
+  }
+  if (found.crashes > 0) job.cause = crashed;
+  else if (job.state.failures === 0) job.cause = undefined; // the copies get the error of an earlier delivery
+  return { kind: "deferred", delayMs: found.dueInMs, ...inputOf(job, found) };
+}
+
+function inputOf({ loop }: Job, { attempt, crashes, ageMs, givenUp, note }: Progress): Omit<Input, "kind"> {
+  return { attempt, crashes, ageMs, givenUp, schedule: decodeSchedule(note, Date.now(), loop.rules.retryPeriodMs) };
 }
 
 /** Returns when an attempt starts, by the detector's clock. A source message's first starts when it is ready to run. */
@@ -81,7 +110,22 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
   return { succeeded, failed };
 }
 
-class AttemptRunner extends Admitter implements Supervisor {
+/** Takes the isolation lock, and returns the function that releases it. */
+async function isolate(job: Job, isolation: Exclude<Isolation, "shared">): Promise<() => void> {
+  const { loop } = job;
+  if (isolation === "briefly") {
+    // A crash can interrupt many events, so each waits only briefly for its turn.
+    const turn = deadline(2 * briefIsolationMs, loop.stop.signal);
+    return loop.isolation.enterAlone(turn.signal, briefIsolationMs).finally(turn.clear);
+  }
+  const unlock = await loop.isolation.enterAlone(loop.stop.signal, fullIsolationMs);
+  await job.wait(loop.settledAt - performance.now());
+  return unlock;
+}
+
+class AttemptRunner implements Supervisor {
+  readonly version = version;
+  readonly progress: AttemptProgress;
   readonly startedAt = Date.now();
   outcomeUnknown = false;
   rolledBack = false;
@@ -92,19 +136,20 @@ class AttemptRunner extends Admitter implements Supervisor {
   #supervised = false;
 
   constructor(
-    job: Job,
-    private readonly effect: Effect,
+    private readonly job: Job,
+    private readonly effect: ClaimEffect,
     readonly qualified?: WarifuEvent,
   ) {
-    super(job);
+    this.progress = new AttemptProgress(job, effect);
   }
 
   set record(_: unknown) {
     throw mixedVersionsError();
   }
 
-  get counting(): Set<string> {
-    return this.job.loop.counting;
+  adapt(client: ServiceClient, hasFinished: boolean): Doer {
+    this.job.loop.client ??= client;
+    return new AttemptClient(this.job, this.progress, client, hasFinished);
   }
 
   /**
@@ -113,16 +158,15 @@ class AttemptRunner extends Admitter implements Supervisor {
    * interruption would leave the event in doubt.
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
-    const { job, effect: { kind } } = this;
+    const { job, effect } = this;
     const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
     if (!(await handlers.acquire(job.interrupts))) return undefined;
     // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
-    const leave = await (kind === "claim-last-try"
+    const leave = await (effect.isolation === "last-try"
       ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
       : lastTry.enter(stop.signal));
+    const unlock = await (effect.isolation === "shared" ? isolation.enter(stop.signal) : isolate(job, effect.isolation));
     try {
-      this.unlock = await (kind === "claim" ? isolation.enter(stop.signal) : isolation.enterAlone(stop.signal, fullIsolationMs));
-      if (kind !== "claim") await job.wait(job.loop.settledAt - performance.now());
       if (stop.signal.aborted || job.revoked()) return undefined;
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
@@ -139,17 +183,13 @@ class AttemptRunner extends Admitter implements Supervisor {
         return (await handling?.catch(() => undefined)) ?? { outcome: "UNDECIDED", error };
       }
     } finally {
-      this.ended = true;
+      this.progress.ended = true;
       job.loop.unfinished.delete(this);
       job.handlerStart = undefined;
-      this.unlock?.();
+      unlock();
       leave();
       handlers.release();
     }
-  }
-
-  mayHaveCrashed(): boolean {
-    return this.effect.counted === true;
   }
 
   async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T> {

@@ -88,24 +88,23 @@ export function completionOf({ done, omitted }: Pick<CarriedCompletion, "done" |
   return omitted === true ? { ...done, body: new Uint8Array(resultBytesMax + 1) } : done;
 }
 
-/** Resolves to true if a later attempt is in progress. Rejects if the completion should be sent again. */
+/** Rejects if the completion should be sent again. The next claim shows whether it was stored. */
 export async function sendCompletion(
   client: ServiceClient,
   { consumer, id }: WarifuEvent,
   carried: CarriedCompletion,
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<void> {
   const { attemptId, fence, done: { outcome = "SUCCEEDED" } } = carried;
   const grant: ProtectedGrant = { ...stranger, consumer, eventId: id, attemptId, fence };
   // Like `do`, store the outcome alone if the completion is invalid.
   for (const completion of [carried, { done: { outcome }, omitted: true }]) {
     try {
       await client.complete?.(grant, completionOf(completion), { signal });
-      return false;
+      return;
     } catch (error) {
       if (!(error instanceof WarifuError) || !["STALE", "RESULT_CONFLICT", "INVALID"].includes(error.kind)) throw error;
-      if (error.kind !== "INVALID") return error.state === "IN_PROGRESS";
+      if (error.kind !== "INVALID") return;
     }
   }
-  return false;
 }

@@ -2,7 +2,6 @@
 
 import { onAbort } from "../runtime/abort.js";
 import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from "./broker.js";
-import { parkedHeadStartMs } from "./carried-completion-race.js";
 import { check, type Checked } from "./check-settings.js";
 import { type HealthCheck, healthCheck } from "./health.js";
 import { Loop } from "./loop-state.js";
@@ -12,6 +11,7 @@ import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult }
 import { beginShutdown } from "./shutdown.js";
 import { whileActive } from "./single-active.js";
 import { Subscriber } from "./subscriber.js";
+import { parkedHeadStartMs } from "./unread-copies.js";
 import { startWatchdog } from "./watchdog.js";
 
 /** A consumer loop. */

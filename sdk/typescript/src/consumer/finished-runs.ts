@@ -27,12 +27,16 @@ export class FinishedRuns {
     this.#byEvent.set(keyOf(event), { completion, digests: event.digests, attempt: grant.attempt, at: Date.now() });
   }
 
+  has(event: WarifuEvent): boolean {
+    const run = this.#byEvent.get(keyOf(event));
+    return run !== undefined && matches(run, event);
+  }
+
   /** Returns the completion of an attempt that preceded `grant`. */
   before(event: WarifuEvent, grant: Grant): Completion | undefined {
     const run = this.#byEvent.get(keyOf(event));
     if (run === undefined || grant.unprotected) return undefined;
-    const isSameContent = textOf(run.digests) === textOf(event.digests);
-    if (grant.attempt > run.attempt && Date.now() - run.at <= ageMaxMs && isSameContent) return run.completion;
+    if (grant.attempt > run.attempt && matches(run, event)) return run.completion;
     this.remove(event); // the event may have a new record
     return undefined;
   }
@@ -40,6 +44,10 @@ export class FinishedRuns {
   remove(event: WarifuEvent): void {
     this.#byEvent.delete(keyOf(event));
   }
+}
+
+function matches(run: Run, event: WarifuEvent): boolean {
+  return Date.now() - run.at <= ageMaxMs && textOf(run.digests) === textOf(event.digests);
 }
 
 export function keyOf({ consumer, id }: WarifuEvent): string {

@@ -5,7 +5,7 @@ import type { WarifuEvent } from "../api/event.js";
 import type { Client } from "../client.js";
 import type { ConnectionPool } from "../pg/driver.js";
 import type { Inbox } from "../pg/inbox.js";
-import { doBookkeeping } from "./bookkeeping.js";
+import { recordsOf } from "./bookkeeping.js";
 import { stranger } from "./qualified-record.js";
 
 /** Stores the consumer loop's own flags beside a handler's events. */
@@ -22,7 +22,7 @@ export function serviceFlags(client: Pick<Client, "do" | "observing"> & Partial<
       const answer = await client.extend?.({ ...stranger, consumer, eventId: id }, { signal }).catch((error: unknown) => error);
       return answer instanceof WarifuError && answer.kind === "STALE" && answer.state !== "ABSENT";
     },
-    set: (event, signal) => doBookkeeping(client, event, {}, signal),
+    set: (event, signal) => recordsOf(client)(event, {}, signal),
   };
 }
 

@@ -7,6 +7,7 @@ import type { EffectKind } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { encodeSchedule } from "./delivery/schedule.js";
 import { movesUnread } from "./delivery/unread.js";
+import { encodeReport } from "./failure-report.js";
 import { IdentityLostError } from "./handler.js";
 import { dueField, encodeIdentity, isPortable } from "./identity.js";
 import type { Job } from "./job.js";
@@ -55,7 +56,7 @@ function noteCopy({ loop, from, lineage }: Job, kind: EffectKind): void {
 export function copyCause(job: Job): unknown {
   const { purpose } = job.state.copy;
   if (purpose === "for-delivery-limit") return "the message is close to the broker's delivery limit";
-  if (purpose === "for-restart") return "the worker stopped before the event had an outcome";
+  if (purpose === "for-report") return "the worker stopped before the event had an outcome";
   if (purpose === "for-completion") return "the worker stopped before Warifu had confirmed the completion";
   if (purpose === "instead-of-parking") return job.oversize;
   if (movesUnread(job.state.message)) return killsReaders;
@@ -88,18 +89,18 @@ function unreadHeaders(job: Job): Headers {
 }
 
 function newHeaders(job: Job): Headers {
-  const { schedule, copy: { reason, due } } = job.state;
+  const { schedule, attempt, copy: { reason, due } } = job.state;
   const cause = copyCause(job);
   const identity = encodeIdentity(job.identity);
   const headers: Headers = {
     [copyHeaders.reason]: reason,
     [copyHeaders.error]: messageOf(cause).slice(0, headerCharactersMax).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, " ").trim() || reason,
     [copyHeaders.topic]: job.message.topic,
-    [copyHeaders.identity]: cause instanceof IdentityLostError ? lostIdentity : identity,
+    [copyHeaders.identity]: cause instanceof IdentityLostError ? lostIdentity : identity + (attempt > 0 ? `&attempt=${attempt}` : ""),
   };
   if (due === 0) return headers;
   const retryAt = String(Math.round(due));
   const completion = encodeCompletion(job.finished ?? job.carried, job.state.copy.headers === "all");
-  const parked = identity + encodeSchedule(schedule) + encodeSuccessor(job) + completion + dueField + retryAt;
+  const parked = identity + encodeSchedule(schedule) + encodeSuccessor(job) + completion + encodeReport(job.unreported) + dueField + retryAt;
   return { ...headers, [copyHeaders.identity]: parked, [copyHeaders.retryAt]: retryAt };
 }

@@ -20,7 +20,6 @@ import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { isQualified } from "./qualified-record.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
-export const crashedMessage = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
 
 /** Deduplicates and processes events. `withService` and `withInbox` create one. */
@@ -120,7 +119,7 @@ function hasMark(error: unknown, type: new () => Error): boolean {
 /**
  * Deduplicates by running `handler` in `client.do`. Throw `retryable(error)` if the handler had no effect. After other
  * errors, the next attempt waits until the lease expires or, under HOLD, until an operator or `options.recovery`
- * resolves the event. The loop needs `client.claim` and `client.release` to park a message that kills the process.
+ * resolves the event. A wrapper of the client must pass the options of `do` on, or the loop cannot count crashes.
  *
  * If synchronous work blocks the event loop until the lease is lost, the loop counts a handler failure.
  */
@@ -142,12 +141,13 @@ export function withService(
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
-      supervisor.records = recordsOf(client, event);
+      supervisor.records = recordsOf(client);
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
         const recovery = options.recovery && bindRecovery(call, options.recovery);
-        const result = await (supervisor.adapt?.(client) ?? client).do(event, run, { ...options, recovery, signal });
+        const doer = supervisor.adapt?.(client, service.finished.has(event)) ?? client;
+        const result = await doer.do(event, run, { ...options, recovery, signal });
         if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
@@ -180,7 +180,7 @@ function observingHandler({ client, handler }: Service): MessageHandler {
       };
       try {
         const event = withQualified(call.event, supervisor.qualified);
-        return { outcome: (await (supervisor.adapt?.(client) ?? client).do(event, run, { signal: call.signal })).decision };
+        return { outcome: (await (supervisor.adapt?.(client, false) ?? client).do(event, run, { signal: call.signal })).decision };
       } catch (error) {
         return failedAttempt(error, { failed: true }, supervisor);
       }
@@ -191,20 +191,18 @@ function observingHandler({ client, handler }: Service): MessageHandler {
 async function runGranted(
   service: Service,
   call: HandlerCall,
-  offered: Grant,
+  grant: Grant,
   lease: AbortSignal,
   state: RunState,
 ): Promise<Completion> {
   const [{ client, handler, finished }, { event, message }, supervisor] = [service, call, supervisorOf(call)];
   call.granted();
-  const earlier = finished.before(event, offered);
+  const earlier = finished.before(event, grant);
   if (earlier !== undefined) return earlier;
   // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
   // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
-  state.failed = call.needsRecord === true && !offered.unprotected && offered.attempt === 1;
+  state.failed = call.needsRecord === true && !grant.unprotected && grant.attempt === 1;
   if (state.failed) throw new IdentityLostError();
-  const grant = await supervisor.admitGrant(offered);
-  if (grant === undefined) throw retryable(crashedMessage);
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
@@ -212,9 +210,7 @@ async function runGranted(
       finished.put(event, grant, completion);
       return completion;
     };
-    // The earlier run may have ended while this one waited for isolation.
-    const meanwhile = finished.before(event, grant);
-    return meanwhile ?? (await supervisor.supervise(lease, work, (working) => reportLateOutcome(client, grant, working)));
+    return await supervisor.supervise(lease, work, (working) => reportLateOutcome(client, grant, working));
   } catch (error) {
     state.failed = true;
     if (lease.reason instanceof WarifuError && lease.reason.kind === "LEASE_LOST") state.leaseLost = lease.reason;

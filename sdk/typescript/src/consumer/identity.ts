@@ -160,6 +160,12 @@ export function decodeIdentity(header: string): Identity {
   return { id, content: { digests, time } };
 }
 
+/** Returns the event's latest grant as a dead letter's identity header has it, or 0. */
+export function decodeDeadAttempt(header: string): number {
+  const field = new URLSearchParams(header).get("attempt") ?? "";
+  return /^\d{1,10}$/.test(field) ? Number(field) : 0;
+}
+
 function decodeDigest(field: string): Digest {
   const [, digits, scheme] = /^((?:[\da-f]{2}){1,64})\.([^\0]{1,64})$/iu.exec(field) ?? [];
   if (digits === undefined || scheme === undefined) throw new Error("invalid digest");

@@ -2,17 +2,16 @@
 
 import type { Handler } from "../api/call.js";
 import type { WarifuEvent } from "../api/event.js";
-import { addAttempts } from "../pg/attempts.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
 import type { Database, TransactionOf } from "../pg/executor.js";
 import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { UnsupportedLibraryError } from "../pg/unsupported.js";
-import { deadline } from "../runtime/clock.js";
 import { ConfigError, type Message } from "./broker.js";
-import { bodyOf, bookkeepingTimeoutMs, type RecordStore } from "./bookkeeping.js";
+import { inTime, type RecordStore } from "./bookkeeping.js";
 import { inboxFlags } from "./flags.js";
-import { type Attempt, crashedMessage, type HandlerCall, type MessageHandler } from "./handler.js";
+import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
+import { lookUp, withProgress } from "./inbox-progress.js";
 import { supervisorOf, type Work } from "./supervisor.js";
 
 /**
@@ -73,66 +72,27 @@ export function withInbox<P extends ConnectionPool>(
 async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
   const supervisor = supervisorOf(call);
   supervisor.rolledBack = true;
-  supervisor.records = markerRecorder(inbox, pool, call);
+  supervisor.records = recordsIn(inbox, pool);
   const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
-  if (diverted) return diverted;
-  if (!supervisor.mayHaveCrashed()) return attempt(call);
-  const { counting } = supervisor;
-  if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
-  counting.add(call.event.id);
-  return counted(inbox, pool, call, attempt).finally(() => counting.delete(call.event.id));
+  return diverted ?? withProgress(inbox, pool, call, attempt);
 }
 
-/** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. The check stores nothing. */
-async function checkReuse(
-  inbox: Inbox,
-  pool: ConnectionPool,
-  qualified: WarifuEvent,
-  call: HandlerCall,
-): Promise<Attempt | undefined> {
-  const state = { absent: false };
-  const limit = deadline(bookkeepingTimeoutMs, call.signal);
-  const rollBack = (): never => {
-    state.absent = true;
-    throw new Error("the event has no record");
-  };
+/** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. */
+async function checkReuse(inbox: Inbox, pool: ConnectionPool, qualified: WarifuEvent, call: HandlerCall): Promise<Attempt | undefined> {
   try {
-    const { decision } = await inbox.run(pool, qualified, rollBack, { signal: limit.signal });
+    const decision = await inTime(call.signal, (signal) => lookUp(inbox, pool, qualified, signal));
     supervisorOf(call).reuseCertain = decision === "DUPLICATE";
     return decision === "DUPLICATE" ? { outcome: "MISMATCH" } : undefined;
   } catch (error) {
-    return state.absent ? undefined : { outcome: "UNDECIDED", error };
-  } finally {
-    limit.clear();
+    return { outcome: "UNDECIDED", error };
   }
 }
 
-function markerRecorder(inbox: Inbox, pool: ConnectionPool, { event }: HandlerCall): RecordStore {
-  return async (id, body, signal, digests) => {
-    const record = { ...event, id, ...(digests && { digests }) };
-    const result = await inbox.run(pool, record, () => ({ ...(body && { body }) }), { signal });
-    return result.decision === "DUPLICATE" ? bodyOf(id, result.stored) : undefined;
+function recordsIn(inbox: Inbox, pool: ConnectionPool): RecordStore {
+  return async (event, completion, signal) => {
+    const result = await inbox.run(pool, event, () => completion, { signal });
+    return result.decision === "DUPLICATE" ? result.stored : undefined;
   };
-}
-
-/**
- * Detects crashes with the inbox: raises the event's attempt count in the database before the attempt and lowers it
- * afterward, so that only a crash leaves it raised. The count has its own transaction, because a crash rolls back the
- * handler's.
- */
-async function counted(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
-  const supervisor = supervisorOf(call);
-  // Errors are ignored. The attempt itself reports a database failure, and a leftover count expires.
-  const add = (delta: number, signal?: AbortSignal): Promise<number> => {
-    const limit = deadline(bookkeepingTimeoutMs, signal);
-    return addAttempts(inbox, pool, call.event.consumer, call.event.id, delta, limit.signal).catch(() => 0).finally(limit.clear);
-  };
-  const count = await add(1, call.signal);
-  if (count === 0) return attempt(call);
-  const result: Attempt = supervisor.admitCount(count - 1) ? await attempt(call) : { outcome: "UNDECIDED", error: crashedMessage };
-  const finished = ["FAILED", "GRANTED", "DUPLICATE"].includes(result.outcome) || supervisor.rejected;
-  await add(finished ? -count : -1);
-  return result;
 }
 
 /** Stops the consumer for an unsupported library, and lets it retry after any other error. */

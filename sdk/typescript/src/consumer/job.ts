@@ -1,6 +1,5 @@
 /** A job is the consumer loop's state for one delivery, until it is acknowledged or returned to the broker. */
 
-import type { RecordStore } from "./bookkeeping.js";
 import { copyHeaders, type Delivery, eventHeaders, type Message, type Origin } from "./broker.js";
 import type { CarriedCompletion } from "./carried-completion.js";
 import { type Called, callOr } from "./configured-function.js";
@@ -8,9 +7,10 @@ import type { Input } from "./delivery/input.js";
 import { newState, type State } from "./delivery/state.js";
 import { movesUnread, recordsRead } from "./delivery/unread.js";
 import { headerOf } from "./event-id.js";
+import type { FailureReport } from "./failure-report.js";
 import type { Window, WindowState } from "./fetch-window.js";
 import { IdentityLostError } from "./handler.js";
-import { dueField, type Identified } from "./identity.js";
+import { decodeDeadAttempt, dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
 import type { ReadTurn } from "./read-gate.js";
@@ -45,11 +45,12 @@ export class Job {
   trail: Trail = {};
   /** When the message became ready to run, by the detector's clock. It is 0 after the first attempt. */
   readyTick: number;
-  record: RecordStore | undefined;
   /** The completion that has arrived with the message. */
   carried: CarriedCompletion | undefined;
   /** The event's completion from a run on this worker. */
   finished: CarriedCompletion | undefined;
+  /** Set while the record lacks a failure. */
+  unreported: FailureReport | undefined;
   /** Of the latest failure. */
   cause: unknown;
   /** Why the latest copy did not fit. */
@@ -75,10 +76,12 @@ export class Job {
     const retryAt = from === "parking" ? Number(this.header(copyHeaders.retryAt)) || 0 : 0;
     const unselected = loop.replay?.selects(reason) === false;
     const tombstone = message.tombstone === true;
-    const [crashCopy, doubtCopy] = [reason === "CRASHED", reason === "IN_DOUBT"];
+    const crashCopy = reason === "CRASHED";
+    const deadHeader = from === "deadLetter" ? this.header(copyHeaders.identity) : undefined;
+    const [headerless, deadAttempt] = [deadHeader === "", deadHeader ? decodeDeadAttempt(deadHeader) : 0];
     const unreadCopy = from === "parking" && this.header(copyHeaders.unread) !== "";
     const otherAlone = loop.gate.hasAlone(count);
-    const arrival = { origin: from, crashCopy, doubtCopy, unreadCopy, otherAlone, tombstone, unselected, count, limit, retryAt };
+    const arrival = { origin: from, crashCopy, unreadCopy, otherAlone, tombstone, unselected, headerless, deadAttempt, count, limit, retryAt };
     this.state = newState(arrival);
     this.reopenGate = loop.gate.arrive(arrival);
     this.readTurn = recordsRead(arrival) && (delivery.position ?? "") !== "" ? loop.gate.nextTurn() : undefined;

@@ -8,7 +8,7 @@ import type { Job } from "./job.js";
 import type { Fields } from "./loop-state.js";
 import { interruptedLine, unrecordedLine } from "./shutdown.js";
 
-type Line = (job: Job, waitMs?: number) => readonly [text: string, fields?: Fields];
+type Line = (job: Job) => readonly [text: string, fields?: Fields];
 
 const failed = (counted: boolean): Line => ({ state, cause }) =>
   ["handler failed", { attempt: Math.max(state.failures, state.schedule.failures), counted, error: withoutRetryable(cause) }];
@@ -24,8 +24,10 @@ const lines: Readonly<Record<LogSignal, Line>> = {
   "log-failing-event": ({ cause }) =>
     [isUnavailable(cause) ? "a configured function is unavailable for one message" : "claims fail for one event", { error: messageOf(cause) }],
   "log-runs-alone": () => ["message runs alone, because earlier attempts ended without an outcome"],
-  "log-awaits-last-try": (_, waitMs) =>
-    ["message waits for its last try, because it is too large to park", { wait_ms: waitMs, fix: "raise the parking destination's size limit" }],
+  "log-awaits-last-try": ({ state }) => [
+    "message waits for its last try, because it is too large to park",
+    { wait_ms: state.schedule.next - Date.now(), fix: "raise the parking destination's size limit" },
+  ],
   "log-awaits-restore-mark": ({ cause }) => ["message waits until the restore mark is settled", { error: cause }],
   "log-headers-dropped": (job) => ["headers were dropped to fit a copy", { kept: Object.keys(headersOf(job)).length }],
   "log-too-large": ({ oversize }) => ["message is too large to dead-letter", { error: oversize, fix: "raise the destination's size limit" }],
@@ -37,6 +39,6 @@ const lines: Readonly<Record<LogSignal, Line>> = {
   "log-interrupted": interruptedLine,
 };
 
-export function logSignal(job: Job, signal: LogSignal, waitMs: number | undefined): void {
-  job.warn(...lines[signal](job, waitMs));
+export function logSignal(job: Job, signal: LogSignal): void {
+  job.warn(...lines[signal](job));
 }

@@ -8,7 +8,6 @@ import { type BrokerSettings, ConfigError, type Origin, TooLargeError } from "./
 import { Completions } from "./carried-completion.js";
 import type { Checked } from "./check-settings.js";
 import { delay, pauseDelays } from "./delivery/delays.js";
-import type { CrashMemory } from "./delivery/input.js";
 import type { Schedule } from "./delivery/schedule.js";
 import type { Policy } from "./delivery/state.js";
 import type { Window } from "./fetch-window.js";
@@ -26,7 +25,6 @@ const brokerTimeoutMs = 15_000;
 /** The limit after the shutdown's deadline. The operation still starts, or an open connection would keep the process alive. */
 const lateBrokerTimeoutMs = 200;
 const schedulesMax = 4096;
-const crashMemoriesMax = 1024;
 const lineagesMax = 16_384;
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -74,7 +72,6 @@ export class Loop {
   /** Only a last try holds this lock alone. It also excludes the handlers that have outlasted their own isolation. */
   readonly lastTry = new IsolationLock();
   readonly gate = new ReadGate();
-  readonly crashes = new BoundedMap<CrashMemory>(crashMemoriesMax);
   /** When the broker will have stored the last move of a crashing message, by `performance.now`. */
   settledAt = 0;
   /**
@@ -94,8 +91,8 @@ export class Loop {
   /** Since when, by `performance.now`, hung handlers have stopped the loop. */
   stalledSince: number | undefined;
   /**
-   * The schedules of messages that the broker took back, by event ID. RabbitMQ does that after half an hour, so the
-   * period of a message that waits in place would otherwise never end.
+   * The schedules that no record has, of messages that the broker took back, by event ID. RabbitMQ does that after half an
+   * hour, so the period of a message that waits in place would otherwise never end.
    */
   readonly schedules = new BoundedMap<Schedule>(schedulesMax);
   readonly lineages = new BoundedMap<SharedLineage>(lineagesMax);
@@ -104,8 +101,8 @@ export class Loop {
   readonly finished = new Completions();
   /** When the parking subscription has had time to deliver such copies, by `performance.now`. */
   parkedReadAt = 0;
-  /** True once a job has waited for them. */
-  parkedRead = false;
+  /** When a job has last waited for them. */
+  parkedRead = -Infinity;
   /** What the loop knows about its subscriptions. */
   readonly windows: Partial<Record<Origin, WindowView>> = {};
   /** True from the failure of the source's session until the next one has connected. */

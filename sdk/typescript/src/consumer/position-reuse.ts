@@ -8,7 +8,7 @@
 import type { Digest, WarifuEvent } from "../api/event.js";
 import { createSha256 } from "../encoding/sha256.js";
 import { hex, utf8 } from "../encoding/text.js";
-import { exchange } from "./bookkeeping.js";
+import { inTime, isRefused, type RecordStore } from "./bookkeeping.js";
 import { reuseRecordId } from "./bookkeeping-names.js";
 import { copyHeaders } from "./broker.js";
 import { claimWindowMs } from "./check-settings.js";
@@ -74,7 +74,7 @@ export function eventsOf({ loop, identity, rechecked }: Job): { event: WarifuEve
  * A message gets one qualified ID in the source and in a replay, where a stored dead letter may have no stamp.
  * Whichever comes first records its digest in a bookkeeping event.
  */
-export async function requalify(job: Job, certain: boolean): Promise<Attempt | undefined> {
+export async function requalify(job: Job, event: WarifuEvent, store: RecordStore | undefined, certain: boolean): Promise<Attempt | undefined> {
   if (!certain && !job.rechecked) {
     job.rechecked = true;
     return undefined;
@@ -82,9 +82,13 @@ export async function requalify(job: Job, certain: boolean): Promise<Attempt | u
   const { identity, message, loop } = job;
   const unstamped = entryDigest(identity.id, "", message.body);
   const own = identity.content?.digests.find(isEntryDigest) ?? unstamped;
-  const record = { store: job.record, id: reuseRecordId(unstamped.value), stop: loop.abort.signal };
-  const { kind, body: first, error } = await exchange(record, own.value, [unstamped]);
-  if (kind === "errored") return { outcome: "UNDECIDED", error };
+  const record = { ...event, id: reuseRecordId(unstamped.value), digests: [unstamped] };
+  let first: Uint8Array | undefined;
+  try {
+    first = (await inTime(loop.abort.signal, async (signal) => store?.(record, { body: own.value }, signal)))?.body;
+  } catch (error) {
+    if (!isRefused(error)) return { outcome: "UNDECIDED", error };
+  }
   const agrees = first?.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));
   const content = { digests: [agrees ? { ...own, value: first } : own], time: identity.content?.time ?? "" };
   job.identity = { ...identity, id: eventName({ id: identity.id, content }), content };

@@ -5,6 +5,7 @@ import { decodeCompletion } from "./carried-completion.js";
 import { isUnreachable, retryAfterMs } from "./classify.js";
 import type { Input, InputKind } from "./delivery/input.js";
 import { decodeSchedule, type Schedule } from "./delivery/schedule.js";
+import { decodeReport } from "./failure-report.js";
 import { IdentityLostError, isUnavailable } from "./handler.js";
 import { type Identified, identify, isRenamed } from "./identity.js";
 import type { Job } from "./job.js";
@@ -34,6 +35,7 @@ export async function read(job: Job): Promise<Input> {
   if (from === "parking") {
     job.lineage = lineageOf(job);
     job.carried = decodeCompletion(job.parkedHeader());
+    job.unreported = decodeReport(job.parkedHeader(), parkedSchedule(job));
   }
   if (job.carried) loop.carried.set(job, job.carried);
   const refusal = kind === "identified" ? refuseOrderKey(job) : undefined;
@@ -67,10 +69,14 @@ async function callFunctions(job: Job): Promise<{ skip?: true; outage?: unknown;
 
 /** Returns the schedule of the delivery that this one replaces. */
 export function earlierSchedule(job: Job): Schedule | undefined {
-  const { schedules, rules: { retryPeriodMs } } = job.loop;
-  if (retryPeriodMs === 0 || job.state.schedule.next > 0) return undefined;
+  const { schedules } = job.loop;
+  if (job.state.schedule.next > 0) return undefined;
   const name = eventName(job.identity);
   const kept = schedules.get(name);
   schedules.delete(name);
-  return kept ?? (job.from === "parking" ? decodeSchedule(job.parkedHeader(), Date.now(), retryPeriodMs) : undefined);
+  return kept ?? (job.from === "parking" ? parkedSchedule(job) : undefined);
+}
+
+function parkedSchedule(job: Job): Schedule {
+  return decodeSchedule(job.parkedHeader(), Date.now(), job.loop.rules.retryPeriodMs);
 }

@@ -2,8 +2,8 @@
 
 import { advance } from "./advance.js";
 import { claim } from "./attempt.js";
+import { saveFailure } from "./attempt-progress.js";
 import { waitWatched } from "./blocking.js";
-import { exchangeCrashRecord, exchangeSchedule, recordProgress } from "./bookkeeping-calls.js";
 import type { Effect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { publish } from "./forward.js";
@@ -20,16 +20,16 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
   const { keepAlive } = delivery;
   const stopHeartbeat = keepAlive && startHeartbeat(keepAlive.timeoutMs / 3, () => job.call("keep alive", keepAlive.extend));
   if (job.readTurn) await beginRecordedRead(job, job.readTurn);
-  let effect = advance(job, { kind: "arrived" }, loop.abort.signal);
+  let effect = advance(job, { kind: "arrived" });
   while (job.state.phase !== "done") {
     let input: Input;
     try {
       input = await perform(job, effect);
     } catch (error) {
       loop.optionThrew(error); // only the user's code, such as `around` or a custom handler, can throw here
-      input = { kind: "interrupted", copyable: job.copyable() };
+      input = effect.kind === "read" ? { kind: "misconfigured", copyable: job.copyable() } : { kind: "interrupted" };
     }
-    effect = advance(job, input, loop.abort.signal);
+    effect = advance(job, input);
   }
   unlockLineage(job);
   loop.carried.delete(job);
@@ -43,8 +43,9 @@ export async function settle(job: Job, awaitFetchEnd: () => Promise<void>): Prom
   job.reopenGate?.();
 }
 
-/** attempt.ts performs the effects within an attempt. */
 function perform(job: Job, effect: Effect): Promise<Input> {
+  if (effect.kind === "claim") return claim(job, effect);
+  if (effect.kind === "save") return saveFailure(job, effect.giveUp);
   const { kind, delayMs = 0 } = effect;
   switch (kind) {
     case "read":
@@ -59,22 +60,12 @@ function perform(job: Job, effect: Effect): Promise<Input> {
       return job.wait(delayMs, undefined, job.loop.abort.signal);
     case "await-probe":
       return awaitProbe(job);
-    case "claim":
-    case "claim-alone":
-    case "claim-last-try":
-      return claim(job, effect);
-    case "write-record":
-      return exchangeCrashRecord(job, effect, { id: job.identity.id, store: job.record, stop: job.loop.stop.signal });
-    case "record-progress":
-      return recordProgress(job, effect);
-    case "save-schedule":
-      return exchangeSchedule(job, effect, job.record);
     case "park":
     case "dead-letter":
     case "put-back":
       return publish(job, kind);
     default:
-      throw new Error(`the effect ${kind} belongs in an attempt`);
+      throw new Error(`the effect ${kind} ends the delivery`);
   }
 }
 

@@ -3,7 +3,6 @@
 import { onAbort } from "../runtime/abort.js";
 import { after } from "../runtime/clock.js";
 import { type Delivery, EndOfReplayError, type Origin, type Session, type Subscription } from "./broker.js";
-import { awaitParked } from "./carried-completion-race.js";
 import { pauseDelays } from "./delivery/delays.js";
 import { putsBack } from "./delivery/state.js";
 import { Job } from "./job.js";
@@ -12,6 +11,7 @@ import type { ConsumerStats } from "./options.js";
 import { settle } from "./runner.js";
 import { Vacancy } from "./single-active-queue.js";
 import { Window } from "./fetch-window.js";
+import { awaitParked } from "./unread-copies.js";
 import { sleepUnless } from "./wait.js";
 
 /** Bounds the wait of a stopping loop for a fetch that it cannot cancel. */
@@ -44,7 +44,7 @@ export class Subscriber {
     };
     this.window.unbounded = loop.broker.limitsWaiting === true;
     // The copy with an event's completion may go to another worker.
-    if (loop.afterOutage && from === "source") await awaitParked(loop, loop.stop.signal);
+    if (loop.afterOutage && from === "source") await awaitParked(loop);
     const vacancy = subscription.singleActive === true ? new Vacancy(loop) : undefined;
     for (let failures = 0; !loop.stopped(); failures++) {
       let error: unknown;

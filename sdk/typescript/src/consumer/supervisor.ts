@@ -3,7 +3,8 @@
 import { brand } from "../runtime/dual-package.js";
 import type { Doer } from "../api/call.js";
 import type { Client } from "../client.js";
-import type { Grant, WarifuEvent } from "../api/event.js";
+import type { ProtectedGrant, WarifuEvent } from "../api/event.js";
+import type { Gate, Progress, Save } from "../api/progress.js";
 import { version } from "../version.js";
 import type { RecordStore } from "./bookkeeping.js";
 import { ConfigError } from "./broker.js";
@@ -19,15 +20,29 @@ export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 
 export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "extend">>;
 
+/** Passes the crashes and failures of an event between its record and the loop. */
+export interface ProgressKeeper {
+  /** Undefined once the attempt has ended. */
+  readonly gate: Gate | undefined;
+  /** Whether an inbox must apply the gate and count the attempt, which costs two more transactions. */
+  readonly counted: boolean;
+  /** The IDs of the events whose running attempts an inbox has counted. */
+  readonly counting: Set<string>;
+  /** Precedes a claim. It returns undefined if there is no report. After a rejection, a deferral of that claim proves nothing. */
+  resendReport(save: Save): Promise<void> | undefined;
+  /** Follows a claim that has not passed its gate. */
+  noteDeferral(found: Progress): void;
+  /** Follows a failed run under a gated grant. It never rejects. */
+  noteFailure(save: Save, grant: ProtectedGrant, found: Progress, noEffect: boolean): Promise<void>;
+}
+
 /**
  * Links one `MessageHandler.handle` call to the loop. The two can come from different builds of one version of the package.
  */
 export interface Supervisor {
   readonly version: string;
-  /** Tells an inbox that its event is dead-lettered, so that it resets the count. */
-  readonly rejected: boolean;
-  /** The IDs of the events whose running attempts an inbox has counted. */
-  readonly counting: Set<string>;
+  /** Absent unless the consumer loop makes the call. */
+  readonly progress?: ProgressKeeper;
   /** The event under its qualified ID, if its own ID depends on a position that the broker can reuse. */
   readonly qualified?: WarifuEvent | undefined;
   /** Set if the handler failed and may have had an effect. */
@@ -36,18 +51,14 @@ export interface Supervisor {
   reuseCertain?: boolean;
   /** Set by an inbox, which undoes a failed run. */
   rolledBack?: boolean;
-  /** The loop must pass it a body, because an inbox cannot read a record without storing one. */
   records?: RecordStore;
   /** Throws when it is set. The handlers of 0.2.0 do not check `version`, but they set this before they claim. */
   record?: unknown;
-  /** Wraps the client of `withService`. A serverless invocation uses it to fit leases to its deadline. */
-  adapt?(client: ServiceClient): Doer;
-  /** Returns the grant to run the handler with, or undefined if crash detection forbids the run. */
-  admitGrant(grant: Grant): Promise<Grant | undefined>;
-  /** Whether an inbox must count the attempt, which costs two more transactions. */
-  mayHaveCrashed(): boolean;
-  /** Reports whether an inbox's handler may run, given the number of its event's unfinished attempts. */
-  admitCount(unfinished: number): boolean;
+  /**
+   * Wraps the client of `withService`. The loop adds its gate, unless `hasFinished` says that the grant would only store a
+   * completion. A serverless invocation fits leases to its deadline.
+   */
+  adapt?(client: ServiceClient, hasFinished: boolean): Doer;
   /**
    * Runs `work`, and aborts its signal at the handler timeout or the shutdown deadline. If `work` ignores the signal,
    * the returned promise rejects without waiting for it. It then passes the promise of `work` to the `late` callback.
@@ -71,15 +82,5 @@ export function mixedVersionsError(): ConfigError {
 export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
   const supervisor = call[supervisorKey];
   if (supervisor !== undefined && supervisor.version !== version) throw mixedVersionsError();
-  return (
-    supervisor ?? {
-      version,
-      rejected: false,
-      counting: new Set(),
-      admitGrant: (grant) => Promise.resolve(grant),
-      mayHaveCrashed: () => false,
-      admitCount: () => true,
-      supervise: (signal, work) => work(signal, () => undefined),
-    }
-  );
+  return supervisor ?? { version, supervise: (signal, work) => work(signal, () => undefined) };
 }

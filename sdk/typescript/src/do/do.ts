@@ -2,6 +2,7 @@
 
 import type { ClaimOptions, Handler } from "../api/call.js";
 import type { Applied, AppliedUnprotected, Completion, Grant, ProtectedGrant, Stored, UnprotectedGrant } from "../api/event.js";
+import { loopCallOf } from "../api/progress.js";
 import { type PendingCompletions, isConclusive } from "../failure-policy/pending-completions.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { CompleteResult } from "../retry/lifecycle-calls.js";
@@ -87,8 +88,11 @@ export async function runGranted(
     return renewer.complete(() => storeCompletion(context, grant, result.completion, store));
   }
   await renewer.stop();
-  if (result.effect === "nothing") await context.releaseUnused(grant);
-  throw scopeError(result.error, result.effect === "nothing");
+  const noEffect = result.effect === "nothing";
+  const loop = loopCallOf(options);
+  if (loop?.gate) loop.failed = { grant, noEffect }; // its save releases the grant, in one write with the schedule
+  else if (noEffect) await context.releaseUnused(grant);
+  throw scopeError(result.error, noEffect);
 }
 
 /** Passes a handler's completion to the `store` callback. If it is invalid, stores only its outcome and then throws. */

@@ -1,9 +1,10 @@
 /**
- * Releases attempts that had no effect but may hold a lease: abandoned attempts, and grants whose release failed. It
- * does so before a redelivery to this client is turned away, and on `close`.
+ * Releases attempts that had no effect but may hold a lease: abandoned attempts, and grants whose release or save
+ * failed. It does so before a redelivery to this client is turned away, and on `close`.
  */
 
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
+import type { FailedRun } from "../api/progress.js";
 import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 import type { CallRunner } from "../retry/retry.js";
 import type { Scope } from "../runtime/call-scope.js";
@@ -13,7 +14,8 @@ import { type Abandoner, isTemporary } from "./abandoner.js";
 import { PendingCompletions } from "./pending-completions.js";
 
 type Decide = (attempt: Attempt) => Promise<Try<Claim>>;
-type Release = (scope: Scope, grant: ProtectedGrant) => Promise<Failure | undefined>;
+/** With `failed`, it is a save. */
+type Release = (scope: Scope, grant: ProtectedGrant, failed?: FailedRun) => Promise<Failure | undefined>;
 
 export class AbandonedAttempts {
   readonly #abandoner: Abandoner;
@@ -25,15 +27,15 @@ export class AbandonedAttempts {
     this.#abandoner = abandoner;
     this.#runner = runner;
     this.#release = release;
-    this.#releases = new PendingCompletions(runner, release, true);
+    this.#releases = new PendingCompletions(runner, (scope, grant, _, failed) => release(scope, grant, failed), true);
   }
 
   /**
-   * Resends a failed release in the background. The retry queue was built for completions and requires one with every
-   * grant, so this passes an empty completion.
+   * Resends a failed release or save in the background. The retry queue was built for completions and requires one with
+   * every grant, so this passes an empty completion.
    */
-  async resend(grant: ProtectedGrant): Promise<void> {
-    await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared);
+  async resend(grant: ProtectedGrant, failed?: FailedRun): Promise<void> {
+    await this.#releases.retain(grant, (await sanitizeCompletion({})).prepared, failed);
   }
 
   /** Resends failed releases for the last time. A lost release cannot repeat an effect, so a failure is only logged. */
@@ -48,7 +50,7 @@ export class AbandonedAttempts {
    */
   async claim(scope: Scope, event: WarifuEvent, attempt: Attempt, decide: Decide): Promise<Try<Claim>> {
     let abandoned = this.#abandoner.find(event);
-    const unreleased = this.#releases.find(event)?.grant;
+    const unreleased = this.#releases.find(event);
     const known = (): boolean => abandoned.length > 0 || unreleased !== undefined;
     // Such an attempt never finishes, so waiting is pointless.
     const claim = await decide(known() ? { ...attempt, waitMs: undefined } : attempt);
@@ -56,7 +58,7 @@ export class AbandonedAttempts {
     const inDoubt = claim.decision === "IN_DOUBT";
     if (inDoubt) abandoned = this.#abandoner.find(event); // the attempt in doubt may be the one that just got this answer
     if (!(inDoubt || claim.decision === "IN_PROGRESS") || !known()) return claim;
-    let failure = unreleased && (await this.#release(scope, unreleased));
+    let failure = unreleased && (await this.#release(scope, unreleased.grant, unreleased.failed));
     if (!isTemporary(failure)) failure = await this.#abandoner.send(abandoned, scope.signal);
     if (inDoubt && failure && isTemporary(failure)) {
       // The doubt may be this client's own, so do not report it.

@@ -1,11 +1,12 @@
 /**
  * Completions that the server has not acknowledged. They are resent in background rounds, before a new claim for the
  * same event, and on `close`. The server accepts a late completion until it grants the event again. The client uses a
- * second instance to resend failed releases, which it queues as empty completions.
+ * second instance to resend failed releases and saves, which it queues as empty completions.
  */
 
 import type { WarifuError } from "../api/error.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
+import type { FailedRun } from "../api/progress.js";
 import { eventKey } from "../encoding/map-key.js";
 import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
@@ -37,6 +38,8 @@ const overloadRounds = 8;
 interface Entry {
   readonly grant: ProtectedGrant;
   readonly prepared: PreparedCompletion;
+  /** Makes a pending release a save. */
+  readonly failed?: FailedRun | undefined;
   readonly expiresMs: number;
   /** The memory counted towards `bytesMax`. It is 0 while `client.do` itself is still sending the completion. */
   readonly bytes: number;
@@ -48,7 +51,7 @@ interface State extends Pause {
   readonly failure?: Failure;
 }
 
-type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion) => Promise<Try<object | undefined>>;
+type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion, failed?: FailedRun) => Promise<Try<object | undefined>>;
 
 /** Reports whether a resend is pointless. An authorization error is not conclusive, because an operator can correct it. */
 export function isConclusive(failure: Failure): boolean {
@@ -99,7 +102,7 @@ export class PendingCompletions {
   }
 
   /** Hands a completion to the background loop. */
-  async retain(grant: ProtectedGrant, full: PreparedCompletion): Promise<void> {
+  async retain(grant: ProtectedGrant, full: PreparedCompletion, failed?: FailedRun): Promise<void> {
     const shrink = full.message.result.length > 0 && this.#bytes + full.bytes > bytesMax / 2;
     const sent = shrink ? await encodeCompletion(full.stored, true) : full;
     const prepared = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // keeps no unsent body alive
@@ -108,7 +111,7 @@ export class PendingCompletions {
       this.#drop(grant, "too many are pending");
       return;
     }
-    this.#put({ grant, prepared, expiresMs: leaseClock() + ageMaxMs, bytes });
+    this.#put({ grant, prepared, failed, expiresMs: leaseClock() + ageMaxMs, bytes });
     this.#loop.wake();
   }
 
@@ -183,12 +186,12 @@ export class PendingCompletions {
   }
 
   /** Sends one completion. Returns a failure if it is still pending. */
-  async #deliver(scope: Scope, { grant, prepared, expiresMs }: Entry): Promise<Failure | undefined> {
+  async #deliver(scope: Scope, { grant, prepared, failed, expiresMs }: Entry): Promise<Failure | undefined> {
     if (leaseClock() >= expiresMs) {
       this.#drop(grant, "it was pending too long");
       return undefined;
     }
-    const result = await this.#send(scope, grant, prepared);
+    const result = await this.#send(scope, grant, prepared, failed);
     if (!(result instanceof Failure)) this.remove(grant);
     else if (isConclusive(result)) this.#drop(grant, result.error());
     else return result;

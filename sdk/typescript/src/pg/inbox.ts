@@ -4,7 +4,7 @@ import type { WarifuEvent } from "../api/event.js";
 import { isName, nameLimit } from "../api/validate.js";
 import type { ApplyCall, InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
-import { attemptCounter, type CountsAttempts } from "./attempts.js";
+import { type HasSideRows, sideRowKey } from "./attempts.js";
 import type { QueryFn, ClientOf, ConnectionPool, Queryable, TransactionClient } from "./driver.js";
 import { createTables } from "./create-tables.js";
 import { openTransactions, poolOf, queryableOf, transactionOf } from "./database.js";
@@ -18,7 +18,7 @@ import { abortTransaction, failCommitOnError } from "./commit-guard.js";
 import { watchOverlap } from "./overlap.js";
 import { savepoint } from "./queries.js";
 import { inRounds } from "./rejection.js";
-import { countAttempt, runEvent } from "./run.js";
+import { runEvent, sideRow } from "./run.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./statements.js";
 import { ddl } from "./statements.js";
@@ -211,10 +211,9 @@ export function createInbox(config: InboxConfig): DatabaseInbox {
   return inboxOf(settingsOf(config), "");
 }
 
-function inboxOf(settings: Settings, tenant: string): DatabaseInbox & CountsAttempts {
+function inboxOf(settings: Settings, tenant: string): DatabaseInbox & HasSideRows {
   return {
-    [attemptCounter]: (pool, consumer, id, delta, signal) =>
-      countAttempt(poolOf("inbox: run", pool), { settings, tenant, event: { consumer, id }, signal }, delta),
+    [sideRowKey]: (pool, event) => sideRow(poolOf("inbox: run", pool), { settings, tenant, event }),
     retentionMs: settings.retentionMs,
     apply: async (tx, event, handler, options) => {
       checkCall(event, handler);

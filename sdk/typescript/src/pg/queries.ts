@@ -94,19 +94,21 @@ WHERE key_hash = ANY ($2::BYTEA[])
   AND expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND outcome > 0`;
 
 /**
- * Adds to an event's count of unfinished attempts, which is kept in the `metadata` column of a separate row. That row
- * gets a dummy outcome, because the sweep deletes only rows that have one.
+ * Locks an event's side row, and returns it. `metadata` holds the crashes, and `content_type` the rest. The row has an outcome,
+ * because the sweep deletes only rows that have one.
  */
-export const countAdd = `\
+export const sideLock = `\
 INSERT INTO warifu_inbox AS i (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
 VALUES (
   $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, '{}',
-  2, 0, '', $5::TEXT, now(), now() + $6::INT8 * INTERVAL '1 microsecond')
-ON CONFLICT (key_hash) DO UPDATE SET
-  metadata = (i.metadata::INT8 + excluded.metadata::INT8)::TEXT, expires_at = excluded.expires_at
-RETURNING metadata`;
+  2, 0, '', '0', now(), now() + $5::INT8 * INTERVAL '1 microsecond')
+ON CONFLICT (key_hash) DO UPDATE SET expires_at = excluded.expires_at
+RETURNING metadata, content_type`;
 
-export const countDelete = `\
+export const sidePut = `\
+UPDATE warifu_inbox SET metadata = $2::TEXT, content_type = $3::TEXT WHERE key_hash = $1::BYTEA`;
+
+export const sideDelete = `\
 DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA`;

@@ -40,23 +40,29 @@ export async function runEvent(pool: Pool, run: RunCall): Promise<InboxResult> {
   return retry(run, true, () => inRounds(run.settings, (second) => once({ ...run, ...second })));
 }
 
-/**
- * Adds `delta` to an event's attempt counter and returns the new count. The counter is an extra row in the inbox table,
- * in the same format as the Go SDK's.
- */
-export async function countAttempt(pool: Pool, run: Omit<RunCall, "handler">, delta: number): Promise<number> {
-  const { settings, tenant, signal, event: { id } } = run;
-  const consumer = `${run.event.consumer}#attempts`; // cannot collide: real consumer names never contain "#"
-  const key = await keyHash(tenant, { consumer, id });
-  const values = [key, tenant, consumer, id.replaceAll("\0", "\uFFFD"), String(delta), microseconds(settings.retentionMs)];
-  return retry(run, false, () =>
-    runStatements(pool, signal, async (query) => {
-      const { rows } = await query(settings.statements.countAdd, values);
-      const count = Number(rowReader(rows[0])("metadata"));
-      if (count <= 0) await query(settings.statements.countDelete, [key]);
-      return Math.max(count, 0);
-    }),
-  );
+/** Returns an event's side row, which has the same format as the Go SDK's. */
+export function sideRow(pool: Pool, { settings, tenant, event }: Omit<RunCall, "handler" | "signal">): SideRow {
+  const { sideLock, sidePut, sideDelete } = settings.statements;
+  const consumer = `${event.consumer}#attempts`; // cannot collide: real consumer names never contain "#"
+  const transaction = async (signal: AbortSignal, work: (query: QueryFn, key: unknown) => Promise<unknown>): Promise<void> => {
+    const key = await keyHash(tenant, { consumer, id: event.id });
+    await retry({ settings, signal }, false, () => runStatements(pool, signal, (query) => work(query, key)));
+  };
+  return {
+    update: (change, signal) => {
+      const unchanged = new Error("the side row stays as it is"); // rolls back the lock, which may have inserted the row
+      const columns = [tenant, consumer, event.id.replaceAll("\0", "\uFFFD"), microseconds(settings.retentionMs)];
+      return transaction(signal, async (query, key) => {
+        const column = rowReader((await query(sideLock, [key, ...columns])).rows[0]);
+        const row = change(decodeAttempts(Number(column("metadata")), String(column("content_type"))));
+        if (row === undefined) throw unchanged;
+        return query(sidePut, [key, String(row.crashes), encodeAttempts(row)]);
+      }).catch((error: unknown) => {
+        if (error !== unchanged) throw error;
+      });
+    },
+    delete: (signal) => transaction(signal, (query, key) => query(sideDelete, [key])),
+  };
 }
 
 /** Runs the SDK's own statements in one transaction, and commits unless `work` throws. */

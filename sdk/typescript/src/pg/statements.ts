@@ -1,6 +1,6 @@
 /** Validates the inbox table's name, and substitutes it into the schema and the queries. */
 
-import { clock, complete, countAdd, countDelete, forget, get, insert, lock, poison, recorded, sweep, sweepScan } from "./queries.js";
+import { clock, complete, forget, get, insert, lock, poison, recorded, sideDelete, sideLock, sidePut, sweep, sweepScan } from "./queries.js";
 import { schema } from "./schema.js";
 
 export const defaultTable = "warifu_inbox";
@@ -47,7 +47,7 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 
-const templates = { insert, get, recorded, lock, complete, forget, poison, sweepScan, sweep, clock, countAdd, countDelete };
+const templates = { insert, get, recorded, lock, complete, forget, poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete };
 
 export type Statements = Readonly<Record<keyof typeof templates, string>>;
 
@@ -64,7 +64,8 @@ export function statementsOf(name: string): Statements {
     sweepScan: text("sweepScan"),
     sweep: text("sweep"),
     clock: text("clock"),
-    countAdd: text("countAdd"),
-    countDelete: text("countDelete"),
+    sideLock: text("sideLock"),
+    sidePut: text("sidePut"),
+    sideDelete: text("sideDelete"),
   };
 }

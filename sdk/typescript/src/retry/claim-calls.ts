@@ -129,6 +129,7 @@ export function isResultOmitted(claim: Try<Claim>): claim is Claim {
 }
 
 function read(item: Item, { reply, sentAtMs }: TimedResponse<ClaimResponse>): Try<Claim> {
-  const sent = { event: item.event, attemptId: item.attempt.attemptId, recording: item.record !== undefined };
+  const { event, attempt: { attemptId, gate }, record } = item;
+  const sent = { event, attemptId, recording: record !== undefined, gated: gate !== undefined };
   return readClaim(sent, reply, sentAtMs);
 }

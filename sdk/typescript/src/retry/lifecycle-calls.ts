@@ -1,15 +1,17 @@
-/** Sends completions, extensions, releases and lookups with retries. */
+/** Sends completions, extensions, releases, saves and lookups with retries. */
 
 import type { Op } from "../api/error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js";
+import type { FailedRun } from "../api/progress.js";
 import { Batcher } from "../batch/batch.js";
+import { utf8 } from "../encoding/text.js";
 import { durationOf } from "../encoding/time.js";
 import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure, invalid, itemsOf } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, estimateSize, sendOmittingLargeResult } from "../transport/request.js";
-import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease } from "../transport/response.js";
+import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease, readSave } from "../transport/response.js";
 import type { CallRunner } from "./retry.js";
 import { hedge } from "./hedge.js";
 
@@ -79,6 +81,19 @@ export class LifecycleCalls {
     return this.#runner.traced(scope, "release", grant.consumer, async (inner) => {
       const reply = await this.#runner.callUnbatched(inner, "release", (options) => this.#runner.rpc.release(grantFields(grant), options));
       return reply instanceof Failure ? reply : readRelease(grant, reply);
+    });
+  }
+
+  /** Reports a failure under a gated grant. Like a release, it has its own request. */
+  async save(scope: Scope, grant: ProtectedGrant, { due, giveUp, note, release }: FailedRun): Promise<Failure | undefined> {
+    const refusal = checkGrant("release", grant);
+    if (refusal !== undefined) return refusal;
+    return this.#runner.traced(scope, "release", grant.consumer, async (inner) => {
+      const reply = await this.#runner.callUnbatched(inner, "release", (options) => {
+        const failure = { dueIn: durationOf(Math.max(due - Date.now(), 0)), giveUp, note: utf8(note), release };
+        return this.#runner.rpc.save({ items: [{ ...grantFields(grant), failure }] }, options);
+      });
+      return reply instanceof Failure ? reply : readSave(grant, reply);
     });
   }
 

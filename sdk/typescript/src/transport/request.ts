@@ -3,6 +3,7 @@
 import type { ClaimOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
 import type { Completion, Digest, Omission, Stored, WarifuEvent } from "../api/event.js";
+import type { Gate } from "../api/progress.js";
 import { descriptionOf } from "../encoding/description.js";
 import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 import { durationOf, timestampOf } from "../encoding/time.js";
@@ -28,19 +29,22 @@ export interface Attempt {
   readonly failClosed: boolean;
   /** The fencing token of the attempt in doubt whose effect was looked up. */
   readonly recoverFence?: bigint;
+  /** Only the consumer loop sets it. */
+  readonly gate: Gate | undefined;
   /** Empty if the call is not traced. */
   readonly traceId: string;
 }
 
 /** Builds an attempt from the caller's options, treating empty strings and zeros as unset. */
-export function attemptOf(options: ClaimOptions | undefined): Attempt {
+export function attemptOf(options: ClaimOptions | undefined, gate?: Gate): Attempt {
   return {
     attemptId: options?.attemptId || "",
     sends: 0,
     generatedId: !options?.attemptId,
     leaseMs: options?.leaseMs === 0 ? undefined : options?.leaseMs, // NaN is kept for `checkClaim` to reject
     waitMs: options?.waitMs === 0 ? undefined : options?.waitMs,
-    failClosed: false,
+    failClosed: gate?.failClosed === true,
+    gate,
     traceId: options?.traceId ?? "",
   };
 }
@@ -143,6 +147,7 @@ export function claimRequest(
     record: record?.message,
     recoverFence: a.recoverFence ?? 0n,
     onUnavailable: a.failClosed ? pb.OnUnavailable.FAIL_CLOSED : pb.OnUnavailable.UNSPECIFIED,
+    gate: a.gate,
     historyWorker: worker,
     historyTraceId: a.traceId,
     historyOperation: e.description?.operation ?? "",

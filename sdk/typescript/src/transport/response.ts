@@ -5,13 +5,14 @@
 
 import type { Op } from "../api/error.js";
 import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "../api/event.js";
+import type { Progress } from "../api/progress.js";
 import { descriptionOf } from "../encoding/description.js";
 import { type Span, msOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import { outcomeNames, resultOmittedNames, stateNames, takeoverNames } from "../gen/warifu/v1/claim_wire.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { leaseClock } from "../runtime/clock.js";
-import { type Try, Failure, invalidResponse, notAppliedError } from "./errors.js";
+import { type Try, Failure, fromItemError, invalidResponse, notAppliedError } from "./errors.js";
 
 const protocolVersion = 1;
 
@@ -41,6 +42,7 @@ export interface SentClaim {
   readonly event: WarifuEvent;
   readonly attemptId: string;
   readonly recording: boolean;
+  readonly gated: boolean;
 }
 
 function unknownEnum(op: Op, field: string, n: number): Failure {
@@ -49,6 +51,16 @@ function unknownEnum(op: Op, field: string, n: number): Failure {
 
 /** What a recovery needs to know about an IN_DOUBT decision. As a property, its bigint would break `JSON.stringify`. */
 export const doubts = new WeakMap<Claim, wire.Doubt>();
+
+/** The record's progress, for a gated claim that was granted or deferred. A deferral has the decision IN_PROGRESS. */
+export const progressFound = new WeakMap<Claim, Progress>();
+
+function withProgress(claim: Claim, progress: wire.Progress | undefined): Claim {
+  if (progress === undefined) return claim;
+  const { crashes, attempt, age, dueIn, givenUp, note } = progress;
+  progressFound.set(claim, { crashes, attempt, ageMs: msOf(age), dueInMs: msOf(dueIn), givenUp, note: new TextDecoder().decode(note) });
+  return claim;
+}
 
 export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: number): Try<Claim> {
   const failure = checkEcho("claim", r, sent.event.consumer, sent.event.id);
@@ -61,7 +73,7 @@ export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: numb
   switch (r.decision) {
     case pb.Decision.GRANTED: {
       const grant = readGrant(sent, r.grant, sentAtMs);
-      return grant instanceof Failure ? grant : { decision: "GRANTED", accepted, local, expiresAt, grant };
+      return grant instanceof Failure ? grant : withProgress({ decision: "GRANTED", accepted, local, expiresAt, grant }, r.progress);
     }
     case pb.Decision.DUPLICATE: {
       const stored = readStored("claim", r.result);
@@ -70,6 +82,9 @@ export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: numb
     }
     case pb.Decision.IN_PROGRESS:
       return { decision: "IN_PROGRESS", accepted, local, expiresAt, retryAfterMs };
+    case pb.Decision.DEFERRED:
+      if (!sent.gated || r.progress === undefined) return invalidResponse("claim", "a deferral needs a gate and progress");
+      return withProgress({ decision: "IN_PROGRESS", accepted, local, expiresAt, retryAfterMs }, r.progress);
     case pb.Decision.MISMATCH:
       return { decision: "MISMATCH", accepted, local, expiresAt };
     case pb.Decision.IN_DOUBT: {
@@ -164,6 +179,15 @@ export function readExtend(g: ProtectedGrant, r: wire.ExtendAnswer, sentAtMs: nu
 
 export function readRelease(g: EventRef, r: wire.ReleaseResponse): Failure | undefined {
   return checkEcho("release", r, g.consumer, g.eventId) ?? readStatus("release", r.status, r.state);
+}
+
+export function readSave(g: EventRef, r: wire.SaveResponse): Failure | undefined {
+  const failure = checkVersion("release", r.protocolVersion);
+  if (failure !== undefined) return failure;
+  const result = r.results[0]?.result;
+  if (result === undefined || r.results.length > 1) return invalidResponse("release", "the number of results is wrong");
+  if (result.case !== "save") return fromItemError("release", result);
+  return checkEcho("release", result.value, g.consumer, g.eventId) ?? readStatus("release", result.value.status, result.value.state);
 }
 
 export function readLookup(consumer: string, eventId: string, r: wire.LookupResponse): Try<EventRecord> {

@@ -2,13 +2,12 @@
 
 import type { Effect } from "../../src/consumer/delivery/effect.js";
 import type { Input, Situation } from "../../src/consumer/delivery/input.js";
-import { emptySchedule } from "../../src/consumer/delivery/schedule.js";
+import { emptySchedule, type Schedule } from "../../src/consumer/delivery/schedule.js";
 import { type Arrival, newState, type Policy, type State } from "../../src/consumer/delivery/state.js";
 import { step, type Stepped } from "../../src/consumer/delivery/step.js";
 import { healthy, type Run, stepOutage, type Trail } from "../../src/consumer/outage.js";
 
 const epoch = 1_700_000_000_000;
-const levels = ["none", "first", "second", "third", "last-try"];
 
 type Fields = Record<string, unknown>;
 
@@ -23,7 +22,6 @@ function set<T extends object>(target: T, words: string[]): T {
     if (`${name}Ms` in owner) owner[`${name}Ms`] = ms;
     else if (!(name in owner)) throw new Error(`unknown field: ${word}`);
     else if (/\ds$/.test(text)) owner[name] = epoch + ms;
-    else if (name === "level") owner[name] = levels.indexOf(text);
     else owner[name] = name === "origin" ? text : JSON.parse(text);
   }
   return target;
@@ -33,31 +31,38 @@ const seconds = (ms: number) => `${Math.round(ms) / 1000}s`;
 const time = (name: string, at: number) => at !== 0 && `${name}=${seconds(at - epoch)}`;
 const join = (words: (string | number | false | undefined)[], separator = " ") => words.filter(Boolean).join(separator);
 
-function describe({ state, signals = [], memory, next }: Stepped): string {
-  const remembered = memory && join(["remember", levels[memory.level], time("crashed-at", memory.crashedAt)]);
-  const names = signals.map((signal) => (signal === "remember" ? remembered : signal)).sort();
-  return `${state.phase}: ${join([...names, describeEffect(state, next)], ", ")}`;
+function describe({ state, signals = [], next }: Stepped): string {
+  return `${state.phase}: ${join([...signals.toSorted(), describeEffect(state, next)], ", ")}`;
 }
 
-function describeEffect({ copy, schedule }: State, effect: Effect): string {
-  const { kind, record, number, delayMs = 0, lapsed, counted, watched } = effect;
-  const words = [kind, record, number, delayMs !== 0 && seconds(delayMs), lapsed && "lapsed", counted && "counted"];
-  words.push(watched && "watched");
+function describeEffect({ copy, schedule, attempt }: State, effect: Effect): string {
+  if (effect.kind === "claim") {
+    const { isolation, crashesMax, restart, failClosed, counted } = effect;
+    const gate = [crashesMax > 0 && `crashes-max=${crashesMax}`, restart && "restart", failClosed && "fail-closed"];
+    return join(["claim", isolation !== "shared" && isolation, ...gate, counted && "counted"]);
+  }
+  if (effect.kind === "save") return join(["save", effect.giveUp && "give-up", schedule.onRecord && describeSchedule(schedule)]);
+  const { kind, delayMs = 0, watched } = effect;
+  const words = [kind, delayMs !== 0 && seconds(delayMs), watched && "watched"];
   if (["park", "dead-letter", "put-back"].includes(kind)) {
     const showsPurpose = kind === "park" || copy.purpose === "instead-of-parking";
     words.push(copy.reason, showsPurpose && copy.purpose, copy.headers !== "all" && `headers=${copy.headers}`, time("due", copy.due));
   }
-  if (kind === "park" && schedule.next > 0) {
-    const counts = (["failures", "costly", "attempt"] as const).map((name) => schedule[name] > 0 && `${name}=${schedule[name]}`);
-    words.push(time("since", schedule.since), time("next", schedule.next), ...counts, schedule.atFault && "at-fault");
-  }
+  if (kind === "park" && schedule.next > 0) words.push(describeSchedule(schedule), schedule.onRecord && "on-record");
+  if (kind === "dead-letter" && attempt > 0) words.push(`attempt=${attempt}`);
   return join(words);
 }
 
+function describeSchedule(schedule: Schedule): string {
+  if (schedule.next === 0) return "";
+  const counts = (["failures", "costly", "attempt"] as const).map((name) => schedule[name] > 0 && `${name}=${schedule[name]}`);
+  return join([time("since", schedule.since), time("next", schedule.next), ...counts, schedule.atFault && "at-fault"]);
+}
+
 const noFields = {
-  delayMs: 0, ordered: false, copyable: false, attempt: 0, lapsed: false, unfinished: 0, at: 0, elapsedMs: 0, ran: false,
+  delayMs: 0, ordered: false, copyable: false, attempt: 0, crashes: 0, ageMs: 0, givenUp: false, at: 0, ran: false, gated: false,
   applied: false, outcomeUnknown: false, costly: false, counts: false, atFault: false, unreachable: false, portable: false,
-  cancelled: false, behind: false, superseded: false, outage: false, crowded: false, fresh: false, accepted: 0, random: 1,
+  behind: false, superseded: false, outage: false, crowded: false, fresh: false, accepted: 0, random: 1,
 };
 
 export class DeliveryTrace {
@@ -65,12 +70,12 @@ export class DeliveryTrace {
     retryPeriodMs: 3_600_000, retryDelayMs: 1000, parkDelayMs: 60_000, maxAttempts: 5, sequential: false, detectOutages: true,
   };
   readonly message: Arrival = {
-    origin: "source", crashCopy: false, doubtCopy: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0,
-    unreadCopy: false, otherAlone: false,
+    origin: "source", crashCopy: false, tombstone: false, unselected: false, count: 0, limit: 0, retryAt: 0,
+    unreadCopy: false, otherAlone: false, headerless: false, deadAttempt: 0, readCrashes: 0,
   };
   #state = newState(this.message);
   #effect: Effect | undefined;
-  #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false, finished: false };
+  #lasting = { now: epoch, stopping: false, cancelled: false, revoked: false, paused: false, finished: false, unreported: false };
 
   run([kind, ...words]: string[]): string {
     if (kind === "policy:" || kind === "message:") {
@@ -84,9 +89,12 @@ export class DeliveryTrace {
   }
 
   #apply(kind: Input["kind"], words: string[]): string {
-    if (kind === "elapsed" && this.#effect?.kind.startsWith("wait")) this.#lasting.now += Math.max(this.#effect.delayMs ?? 0, 0);
-    const nested = { schedule: { ...emptySchedule }, memory: { level: 0, crashedAt: 0 } };
-    const fields: Omit<Input, "kind"> & Situation = set({ ...noFields, ...this.#lasting, ...nested }, words);
+    const effect = this.#effect;
+    if (kind === "elapsed" && (effect?.kind === "wait" || effect?.kind === "wait-in-drain")) {
+      this.#lasting.now += Math.max(effect.delayMs ?? 0, 0);
+    }
+    if (effect?.kind === "save") this.#lasting.unreported = kind === "errored";
+    const fields: Omit<Input, "kind"> & Situation = set({ ...noFields, ...this.#lasting, schedule: { ...emptySchedule } }, words);
     const { now, stopping, cancelled, revoked, paused, finished } = fields;
     const before = structuredClone(this.#state);
     const stepped = step(this.policy, this.#state, { ...fields, kind, at: fields.at === 0 ? now : fields.at! }, fields);
@@ -94,7 +102,7 @@ export class DeliveryTrace {
     const has = (signal: string) => stepped.signals?.some((other) => other === signal) === true;
     const isPaused = (paused || has("pause-fetching")) && !has("resume-fetching");
     const stops = stopping || has("stop-worker");
-    this.#lasting = { now, stopping: stops, cancelled: cancelled && stopping, revoked, paused: isPaused, finished };
+    this.#lasting = { ...this.#lasting, now, stopping: stops, cancelled, revoked, paused: isPaused, finished };
     this.#state = stepped.state;
     this.#effect = stepped.next;
     return describe(stepped);

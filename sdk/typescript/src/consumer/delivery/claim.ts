@@ -1,50 +1,63 @@
 /** Begins an attempt, and waits between those that do not run the handler. */
 
-import { lastTry } from "./crash-evidence.js";
 import { delay, pauseDelays, pollDelays } from "./delays.js";
-import type { Effect } from "./effect.js";
+import type { Effect, Gate, Isolation } from "./effect.js";
 import { giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
-import { yielded } from "./schedule.js";
-import { noEvidence, type Phase } from "./state.js";
+import type { Phase } from "./state.js";
 
 /** About a second, by which time the other attempt has usually finished. */
 const yieldAfterPolls = 6;
 /** How many claims must fail before the event, and not an outage, may be the cause. */
 const yieldAfterPauses = 3;
+/** The number of crashes after which an event waits for its last try. */
+export const parkAtCrashes = 3;
 
-export function claim(m: Machine): Effect {
+const noCrashes: Gate = { crashesMax: 0, restart: false };
+
+export function claim(m: Machine, gate = noCrashes): Effect {
   const { state, worker } = m;
-  state.evidence = noEvidence;
   if (worker.superseded && state.completion !== "unrecorded" && !worker.finished) return m.finish("acknowledge");
   if (worker.stopping || worker.revoked) return giveUp(m);
-  const isolated = lastTry(m) ? "claim-last-try" : "claim-alone";
-  return m.await("claiming", { kind: state.alone ? isolated : "claim", counted: mayHaveCrashed(m) });
+  const isolation = isolationOf(m, gate);
+  if (isolation === "alone" || isolation === "last-try") m.signal("log-runs-alone");
+  state.claimed = true;
+  const { crashesMax, restart } = gate;
+  return m.await("claiming", { kind: "claim", crashesMax, restart, isolation, failClosed: mustFailClosed(m), counted: mayHaveProgress(m) });
 }
 
-/** Whether an earlier delivery may have crashed a worker. Some brokers do not count deliveries. */
-function mayHaveCrashed({ state: { message, ran, alone }, worker }: Machine): boolean {
-  const redelivered = message.origin === "parking" || message.count > 1 || (message.count === 0 && worker.fresh);
-  return !ran && (alone || redelivered);
+/** Returns how far a claim through the gate must keep other handlers out. */
+function isolationOf({ state }: Machine, { crashesMax, restart }: Gate): Isolation {
+  // The record does not announce this last try: it is a replay, or a copy from release 0.2.0.
+  const unannounced = state.lastTry && !state.schedule.onRecord && (!state.claimed || restart);
+  if (crashesMax >= parkAtCrashes || unannounced) return "last-try";
+  if (crashesMax > 1) return "alone";
+  return crashesMax === 1 ? "briefly" : "shared";
 }
 
+/** Whether the next run is not due. Only a record's gate can then keep a claim from running it. */
+export function isEarly({ state, worker }: Machine): boolean {
+  return state.schedule.next > worker.now;
+}
+
+export function mustFailClosed(m: Machine): boolean {
+  const { schedule, crashes, lastTry } = m.state;
+  return (isEarly(m) && schedule.onRecord) || crashes > 1 || lastTry;
+}
+
+/** Whether the event may have failed or crashed before. Some brokers do not count deliveries. */
+function mayHaveProgress({ state: { message, ran, attempt, crashes }, worker }: Machine): boolean {
+  const redelivered = message.origin !== "source" || message.count > 1 || (message.count === 0 && worker.fresh);
+  return redelivered || ran || attempt > 0 || crashes > 0;
+}
+
+/** Waits for another attempt, or for Warifu while other messages may run unprotected. */
 export function poll(m: Machine): Effect {
-  const { state, worker: { now, random }, input: { at = now } } = m;
+  const { state, worker } = m;
   if (state.waits >= yieldAfterPolls) m.signal("yield");
-  const delayMs = delay(pollDelays, state.waits, random);
+  const delayMs = delay(pollDelays, state.waits, worker.random);
   state.waits++;
-  if (pollUsesPeriod(m)) state.schedule = yielded(state.schedule, at, now + delayMs);
   return m.wait("backoff", delayMs);
-}
-
-/**
- * Whether the wait for another attempt counts towards the retry period. If it never did, duplicates of a slow message would
- * multiply the period. After a costly run, the message may be waiting for that run's own lease.
- */
-function pollUsesPeriod({ state: { schedule, failure, evidence }, worker }: Machine): boolean {
-  const postponed = evidence.grant !== undefined;
-  const inOutage = postponed || worker.outage || failure.excused === true;
-  return schedule.since > 0 && schedule.costly === 0 && !inOutage;
 }
 
 /**

@@ -12,7 +12,6 @@ import type { Effect } from "./effect.js";
 import { giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
 import { retryExcused, waitInPlace } from "./retry.js";
-import { emptySchedule } from "./schedule.js";
 import { atLimit, nearLimit, newCopy } from "./state.js";
 import { movesUnread } from "./unread.js";
 
@@ -36,15 +35,13 @@ export function afterPublish(m: Machine): Effect {
 }
 
 /** Whether a copy with fewer headers would still be handled correctly. */
-function mayShrink({ state: { copy, schedule, message }, input }: Machine): boolean {
-  const { headers, reason } = copy;
+function mayShrink({ state: { copy, schedule }, input }: Machine): boolean {
+  const { headers, reason, purpose } = copy;
   if (headers === "none") return false;
-  if (headers === "all" || !parks(copy.purpose)) return true;
-  if (copy.purpose === "for-completion") return false; // it would carry nothing
-  if (reason === "RESTORED") return false; // without a retry time, it would not wait
-  if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries would never end
-  if (reason === "CRASHED" && !message.crashCopy && schedule.next > 0) return false; // its last try would come at once
-  if (reason === "CRASHED" && headers === "only-reason") return false; // it would look harmless
+  if (headers === "all" || !parks(purpose)) return true;
+  if (purpose === "for-completion" || purpose === "for-report") return false; // it would carry nothing
+  if (reason === "RESTORED" || reason === "CRASHED" || purpose === "for-retry") return false; // without a retry time, it would not wait
+  if (reason === "HANDLER_FAILED" && schedule.failures > 0) return false; // without a schedule, its retries might never end
   return input.portable === true;
 }
 
@@ -58,15 +55,11 @@ function afterTooLarge(m: Machine): Effect {
   }
   if (purpose === "for-delivery-limit" && !atLimit(state.message) && !movesUnread(state.message)) return queue(m);
   if (purpose === "for-room") return retryExcused(m);
-  if (purpose === "for-restart" || purpose === "for-completion") return giveUp(m);
-  if (purpose === "for-retry" || purpose === "for-restore-mark") {
+  if (purpose === "for-report" || purpose === "for-completion") return giveUp(m);
+  if (purpose === "for-retry" || purpose === "for-restore-mark" || purpose === "for-last-try") {
     state.unparkable = true;
-    return purpose === "for-retry" ? waitInPlace(m) : awaitRestoreMark(m);
-  }
-  if (purpose === "for-last-try" && m.policy.retryPeriodMs > 0) {
-    state.unparkable = true;
-    state.schedule = emptySchedule; // a later delivery gets the time from the record
-    return m.await("recording-crash", { kind: "write-record", record: "waiting" });
+    if (purpose === "for-last-try") m.signal("log-awaits-last-try");
+    return purpose === "for-restore-mark" ? awaitRestoreMark(m) : waitInPlace(m);
   }
   return publish(m, { ...newCopy, purpose: "instead-of-parking", reason: parkReasons[purpose] });
 }

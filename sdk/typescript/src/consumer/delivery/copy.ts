@@ -14,7 +14,7 @@ export const parkReasons: Readonly<Record<ParkPurpose, Copy["reason"]>> = {
   "for-last-try": "CRASHED",
   "for-retry": "HANDLER_FAILED",
   "for-room": "HANDLER_FAILED",
-  "for-restart": "HANDLER_FAILED",
+  "for-report": "HANDLER_FAILED",
   "for-completion": "UNRECORDED",
 };
 
@@ -41,11 +41,17 @@ export function park(m: Machine, purpose: ParkPurpose): Effect {
   return m.wait("copy-delayed", m.policy.parkDelayMs);
 }
 
-export function parkedCopy({ policy, state, worker: { now } }: Machine, purpose: ParkPurpose): Copy {
-  const beforeLastTry = purpose !== "for-doubt" && purpose !== "for-completion" && state.message.crashCopy && !state.ran;
-  const waitMs = purpose === "for-doubt" || purpose === "for-restore-mark" ? Infinity : Math.max(state.schedule.next - now, 0);
+export function parkedCopy(m: Machine, purpose: ParkPurpose): Copy {
+  const beforeLastTry = purpose !== "for-doubt" && purpose !== "for-completion" && m.state.lastTry;
   const reason = beforeLastTry ? "CRASHED" : parkReasons[purpose];
-  return { ...newCopy, purpose, reason, due: now + Math.min(waitMs, policy.parkDelayMs) };
+  return { ...newCopy, purpose, reason, due: m.worker.now + parkedMs(m, purpose) };
+}
+
+function parkedMs({ policy, state, worker }: Machine, purpose: ParkPurpose): number {
+  if (purpose === "for-doubt" || purpose === "for-restore-mark") return policy.parkDelayMs;
+  // The next worker must report the failure before a duplicate takes it for a crash.
+  if (worker.stopping && worker.unreported) return 0;
+  return Math.min(Math.max(state.schedule.next - worker.now, 0), policy.parkDelayMs);
 }
 
 /** Keeps the order of a key's copies where it can. A last delivery does not wait, because a crash would then lose it. */

@@ -1,16 +1,8 @@
 /** What the runner must do after a step. */
 
-/** A bookkeeping event that tells other deliveries how far an event has come. */
-export type CrashRecord =
-  | "alone" // later deliveries must run alone
-  | "parked" // an isolated run has crashed
-  | "waiting" // the message has begun to wait in place for its last try
-  | "tried" // this copy's last try has begun
-  | "dead"; // the last try has crashed
-
 /** `State.copy` describes the three that publish. */
 export type EffectKind =
-  | "release" // return the message to the broker
+  | "requeue" // return the message to the broker
   | "acknowledge"
   | "read" // call the configured functions
   | "await-turn" // wait for earlier messages of the order key, for at most `delayMs` if that is set
@@ -18,39 +10,50 @@ export type EffectKind =
   | "wait"
   | "wait-in-drain" // a wait that only the end of the drain interrupts
   | "await-probe" // wait for the end of the outage, or for a turn to test it
-  | "claim"
-  | "claim-alone" // keep other handlers out, for a limited time
-  | "claim-last-try" // keep them out for as long as the slowest may take
-  | "isolate" // keep the grant, and wait briefly for other handlers to finish
-  | "claim-marker"
-  | "read-record"
-  | "write-record"
-  | "run"
-  | "postpone" // release the grant, and end the attempt as if there had been none
-  | "decline" // release the grant
-  | "reject" // release the grant, and reset an inbox's count of crashes
-  | "record-progress" // store a retry marker, unless an earlier delivery has
-  | "save-schedule"
-  | "read-schedule"
+  | "claim" // and run the handler if the event is granted
+  | "save" // report the failed run to the record, with the schedule if `Schedule.onRecord` is set
   | "park"
   | "dead-letter"
   | "put-back"; // move a dead letter to the end of its queue, since not every broker can skip one
 
-/** An operation whose result is the next input. */
-export interface Effect {
-  readonly kind: EffectKind;
-  /** For "record-progress", how much of the retry period has passed. */
+/** The progress that a claim accepts. It also accepts only a run that is due. */
+export interface Gate {
+  readonly crashesMax: number;
+  /** It accepts any progress, and drops it. */
+  readonly restart: boolean;
+}
+
+/** How far an attempt keeps other handlers out. */
+export type Isolation =
+  | "shared"
+  | "briefly" // a single crash is usually not the message's fault
+  | "alone" // for a limited time
+  | "last-try"; // for as long as the slowest handler may take
+
+export interface ClaimEffect extends Gate {
+  readonly kind: "claim";
+  readonly isolation: Isolation;
+  /** The event must not run unprotected: it is not due, or a crash would go uncounted. */
+  readonly failClosed: boolean;
+  /** An inbox must apply the gate and count the attempt, which costs two more transactions. */
+  readonly counted: boolean;
+}
+
+interface SaveEffect {
+  readonly kind: "save";
+  /** The event is to have no further run. */
+  readonly giveUp: boolean;
+}
+
+interface OtherEffect {
+  readonly kind: Exclude<EffectKind, "claim" | "save">;
   readonly delayMs?: number;
-  readonly record?: CrashRecord | undefined;
-  /** Of a retry marker, or of the grant under which a schedule is saved. */
-  readonly number?: number;
   /** A wait may hold up other messages, and should end once the event is completed. */
   readonly watched?: boolean;
-  /** An attempt before this delivery may have had an effect. */
-  readonly lapsed?: boolean;
-  /** An inbox must count the attempt, which costs two more transactions. */
-  readonly counted?: boolean;
 }
+
+/** An operation whose result is the next input. */
+export type Effect = ClaimEffect | SaveEffect | OtherEffect;
 
 export type LogSignal =
   | "log-failure"
@@ -74,9 +77,7 @@ export type Signal =
   | "resume-fetching"
   | "allow-probe" // fetch one message although fetching is paused
   | "yield" // let other messages use the slot
-  | "remember" // store the step's `memory` for other deliveries of the event
-  | "forget" // delete it
   | "delay-isolation" // start no isolated run for `settleTimeMs`, because its crash could undo this message's move
-  | "keep-schedule" // store the schedule for the next delivery
+  | "keep-schedule" // keep a schedule that no record has for the next delivery
   | "stop-worker"
   | LogSignal;

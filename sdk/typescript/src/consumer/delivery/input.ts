@@ -1,11 +1,12 @@
 /** The results of effects, and the state of the worker in which they arrive. */
 
+import type { EffectKind } from "./effect.js";
 import type { Schedule } from "./schedule.js";
 
 export type InputKind =
   | "arrived"
   | "elapsed" // a wait is over
-  | "interrupted" // a stop or the broker has ended a wait, or prevented a call
+  | "interrupted" // a stop or the broker has ended a wait, or prevented an attempt
   | "resolved" // an operator or a duplicate has completed the event during a wait
   | "identified"
   | "skipped"
@@ -13,50 +14,69 @@ export type InputKind =
   | "invalid" // its content or event time is unusable
   | "unavailable" // the handler or a configured function has reported an outage
   | "misconfigured" // every message would fail in the same way
-  | "granted" // a claim has a lease
-  | "unprotected" // a claim has failed open
-  | "counted" // an inbox has counted the event's unfinished attempts
-  | "isolated" // the other handlers have finished, or the wait for them is over
-  | "found" // the record existed, or the crash marker had expired
-  | "absent"
-  | "refused" // no retry can store the record
-  | "errored" // a call has failed, and may have had its effect
   | "accepted" // the event has an outcome, from this attempt or an earlier one
   | "failed" // the handler has thrown
   | "permanent"
+  | "deferred" // the event's progress has not passed the gate
   | "in-progress"
   | "in-doubt"
   | "restored" // a provisional restore mark affects the event
   | "mismatch"
   | "too-old"
   | "undecided" // Warifu or the inbox has given no decision, or has not confirmed a completion
-  | "renamed" // the broker has reused the message's position, so the next claim differs
-  | "confirmed" // the broker has stored the copy, or a later one of the same lineage
+  | "outdated" // the next claim may differ: a position was reused, or parked copies have brought news
+  | "confirmed" // the record has the failure, or the broker has the copy or a later one of its lineage
+  | "errored" // the call has failed, and may have had its effect
   | "too-large";
+
+const waitResults: readonly InputKind[] = ["elapsed", "interrupted"];
+const publishResults: readonly InputKind[] = ["confirmed", "errored", "too-large", "interrupted"];
+
+/** The inputs that can follow each effect. */
+export const results: Readonly<Record<EffectKind, readonly InputKind[]>> = {
+  acknowledge: [],
+  requeue: [],
+  read: ["identified", "skipped", "no-id", "invalid", "unavailable", "misconfigured"],
+  "await-turn": ["elapsed"],
+  "check-ids": [...waitResults, "misconfigured"],
+  wait: [...waitResults, "resolved"],
+  "wait-in-drain": waitResults,
+  "await-probe": waitResults,
+  claim: [
+    "accepted", "failed", "permanent", "unavailable", "deferred", "in-progress", "in-doubt", "restored", "mismatch", "too-old",
+    "no-id", "invalid", "misconfigured", "undecided", "outdated", "interrupted",
+  ],
+  save: ["confirmed", "errored"],
+  park: publishResults,
+  "dead-letter": publishResults,
+  "put-back": publishResults,
+};
 
 export interface Input {
   readonly kind: InputKind;
-  /** The server's retry delay or, after "await-turn", the time until the message is due. */
+  /**
+   * The time until the message or its run is due, after "await-turn" and with "deferred". After any other result of "claim",
+   * it is the server's retry delay.
+   */
   readonly delayMs?: number;
-  /** That of an earlier delivery, after "read", "await-turn" and "read-schedule". */
+  /** That of an earlier delivery after "read" and "await-turn", and the record's after "claim". */
   readonly schedule?: Schedule | undefined;
-  /** After "read": the message has an order key. */
+
+  // These follow "read".
+  /** The message has an order key. */
   readonly ordered?: boolean;
-  /** After "read": its event ID is certain, so a parked copy may carry it. */
+  /** Its event ID is certain, so a parked copy may carry it. */
   readonly copyable?: boolean;
-  /** The number of a grant, and whether the lease before it has expired. */
-  readonly attempt?: number;
-  readonly lapsed?: boolean;
-  /** An inbox's count, without this attempt. */
-  readonly unfinished?: number;
-  /** When an attempt began, or when a found record was stored. */
+
+  // These follow "claim".
+  /** When the attempt began. */
   readonly at?: number;
-  /** The part of the retry period that a found retry marker covers. */
-  readonly elapsedMs?: number;
   /** The handler has run in this attempt. It has succeeded, or else it may have had an effect. */
   readonly ran?: boolean;
   readonly applied?: boolean;
   readonly outcomeUnknown?: boolean;
+  /** It has failed under a gated grant, so "save" must follow. */
+  readonly gated?: boolean;
   /** The failed run may have had an effect, or has held its slot until a time limit. */
   readonly costly?: boolean;
   /** The outage detector does not excuse the failure. */
@@ -65,18 +85,18 @@ export interface Input {
   readonly atFault?: boolean;
   /** The server has not answered. */
   readonly unreachable?: boolean;
-  /** After "too-large": a copy would keep its identity and topic without headers. */
+
+  // These are the record's progress, with "deferred" and with `gated`.
+  /** The number of its latest grant. */
+  readonly attempt?: number;
+  readonly crashes?: number;
+  /** Since the latest failure or crash. */
+  readonly ageMs?: number;
+  /** The latest failure has left no further run. */
+  readonly givenUp?: boolean;
+
+  /** With "too-large": a copy would keep its identity and topic without headers. */
   readonly portable?: boolean;
-}
-
-/** How far crashes have been traced to an event. crash-evidence.ts names the levels. */
-export type CrashLevel = number;
-
-/** What a worker remembers about an event between deliveries. */
-export interface CrashMemory {
-  readonly level: CrashLevel;
-  /** When an expired marker first showed a third crash. */
-  readonly crashedAt: number;
 }
 
 export interface Situation {
@@ -84,7 +104,7 @@ export interface Situation {
   /** In [0,1). */
   readonly random: number;
   readonly stopping: boolean;
-  /** Handlers must end: the drain is over, or the attempt has lost its lease. */
+  /** The drain is over, so handlers must end. */
   readonly cancelled: boolean;
   /** The broker has taken the message back. */
   readonly revoked: boolean;
@@ -92,6 +112,8 @@ export interface Situation {
   readonly behind: boolean;
   /** The worker has a completion of the event that neither Warifu nor the message has, and can copy the message. */
   readonly finished: boolean;
+  /** The record has not confirmed a failure of this message. */
+  readonly unreported: boolean;
   /** The broker has confirmed a later copy of this parked message. */
   readonly superseded: boolean;
   /** This delivery has paused fetching. */
@@ -104,5 +126,4 @@ export interface Situation {
   readonly fresh: boolean;
   /** The worker's count of accepted events. */
   readonly accepted: number;
-  readonly memory: CrashMemory | undefined;
 }

@@ -1,12 +1,11 @@
 /** One call of `step`. Its functions change `state`, add signals, and return the next effect. */
 
 import type { Effect, Signal } from "./effect.js";
-import type { CrashMemory, Input, Situation } from "./input.js";
+import type { Input, Situation } from "./input.js";
 import type { Phase, Policy, State } from "./state.js";
 
 export class Machine {
   signals: readonly Signal[] | undefined;
-  memory: CrashMemory | undefined;
 
   constructor(
     readonly policy: Policy,
@@ -21,6 +20,7 @@ export class Machine {
 
   await(phase: Phase, effect: Effect): Effect {
     this.state.phase = phase;
+    this.state.awaited = effect.kind;
     return effect;
   }
 
@@ -32,7 +32,7 @@ export class Machine {
     if (this.worker.paused) this.signal("resume-fetching");
   }
 
-  finish(kind: "acknowledge" | "release"): Effect {
+  finish(kind: "acknowledge" | "requeue"): Effect {
     this.resumeFetching();
     return this.await("done", { kind });
   }

@@ -5,20 +5,21 @@ import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
-import { addProgress, progressIsDue, recordProgress, untilProgressMs } from "./progress.js";
-import { savesSchedule } from "./saved-schedule.js";
-import { afterFailure, emptySchedule, isExhausted } from "./schedule.js";
-import type { Phase } from "./state.js";
+import { emptySchedule, isExhausted, type Schedule, withFailure } from "./schedule.js";
+import type { FailureKind } from "./state.js";
 
 /** The longest wait for which the worker keeps a message that it could park. */
 const inPlaceMaxMs = 16_000;
 
 /** An `unavailable` error never counts, so it never dead-letters a message. */
 export function fail(m: Machine): Effect {
-  const { policy, state, input: { kind, at = 0, costly = false, atFault = false, counts = false } } = m;
+  const { policy, state, worker, input: { kind, at = 0, costly = false, atFault = false, counts = false, gated = false } } = m;
   state.failures++;
   state.waits = 0;
-  state.failure = { startedAt: at, costly, atFault };
+  if (gated) joinSchedule(m);
+  state.failure = { lateMs: at - state.schedule.next, costly, atFault, gated };
+  if (worker.cancelled) return save(m, "stopped");
+  if (kind === "permanent") return save(m, "final");
   if (kind === "unavailable") return excuseFailure(m);
   if (counts && policy.maxAttempts === 1 && policy.detectOutages) {
     // The first failure of an outage would dead-letter its message, so give other events time to fail too.
@@ -27,50 +28,64 @@ export function fail(m: Machine): Effect {
   return countFailure(m, counts);
 }
 
+/**
+ * Continues from the record's schedule, which has the failures of all duplicates. The delivery's own is better only if it has
+ * failures that no record has seen, as after unprotected runs. A replay counts alone.
+ */
+function joinSchedule(m: Machine): void {
+  const { state, input: { attempt = 0 } } = m;
+  state.attempt = attempt;
+  if (state.message.origin === "deadLetter") return;
+  const recorded = recordedSchedule(m);
+  if (state.schedule.onRecord || recorded.failures > state.schedule.failures) state.schedule = recorded;
+}
+
+/** Returns the record's schedule. One that has ended a whole period ago no longer counts. */
+export function recordedSchedule({ policy, input: { schedule = emptySchedule, givenUp = false, ageMs = 0 } }: Machine): Schedule {
+  if (givenUp && ageMs >= policy.retryPeriodMs) return emptySchedule;
+  return { ...schedule, onRecord: false }; // until the caller knows that the record keeps it
+}
+
 export function countFailure(m: Machine, counts: boolean): Effect {
   const { policy, state, worker } = m;
   const { costly, atFault } = state.failure;
   // A bad message must not use other events' outages to run more often than `maxAttempts`.
   const mustCount = policy.retryPeriodMs > 0 && atFault && costly;
   if (!counts && !mustCount) return excuseFailure(m);
-  const schedule = afterFailure(state.schedule, policy, state.failure, worker);
-  state.schedule = { ...schedule, attempt: state.evidence.attempt, atFault };
-  return progressIsDue(m) ? recordProgress(m, "recording-failure") : afterCountedFailure(m);
-}
-
-function afterCountedFailure(m: Machine): Effect {
-  const { policy, state, worker } = m;
-  if (isExhausted(state.schedule, policy, worker.now)) return deadLetter(m, "HANDLER_FAILED");
+  state.schedule = withFailure(state.schedule, policy, state.failure, worker);
+  if (isExhausted(state.schedule, policy, worker.now)) return save(m, "final");
   m.signal("log-failure");
-  return saveSchedule(m);
+  return save(m, "counted");
 }
 
-function saveSchedule(m: Machine): Effect {
-  return savesSchedule(m) ? m.await("saving-schedule", { kind: "save-schedule", number: m.state.evidence.attempt }) : retry(m);
-}
-
-/** Follows a failure once it is recorded. After an excused one, only a crowded worker parks the message, even while it stops. */
-export function retry(m: Machine): Effect {
-  const { policy, state, worker } = m;
-  const overflows = worker.crowded && state.message.origin === "source" && !keepsPlace(m);
-  if (state.failure.excused) return overflows ? park(m, "for-room") : retryExcused(m);
-  if (worker.cancelled) return giveUp(m);
-  return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryIn(m, state.schedule.next - worker.now);
-}
-
-/** Handles a failure that an outage explains. */
 function excuseFailure(m: Machine): Effect {
-  const { state } = m;
-  const { atFault } = state.failure;
-  state.failure = { ...state.failure, excused: true };
-  if (!atFault) {
-    // The earlier failures were probably the start of this outage.
-    state.schedule = emptySchedule;
-    state.progress = undefined;
-  }
-  state.schedule = { ...state.schedule, attempt: state.evidence.attempt, atFault };
+  if (!m.state.failure.atFault) m.state.schedule = emptySchedule; // the earlier failures were probably the start of this outage
   m.signal("log-excused-failure", "yield");
-  return saveSchedule(m);
+  return save(m, "excused");
+}
+
+/** Reports the failure to the record, to which it would otherwise look like a crash. */
+function save(m: Machine, kind: FailureKind): Effect {
+  const { state } = m;
+  const { gated, atFault } = state.failure;
+  const onRecord = gated && state.message.origin !== "deadLetter";
+  state.failure = { ...state.failure, kind };
+  state.schedule = { ...state.schedule, attempt: state.attempt, atFault, onRecord };
+  return gated ? m.await("saving", { kind: "save", giveUp: kind === "final" && onRecord }) : afterFailure(m);
+}
+
+/**
+ * Does not wait for a save to be confirmed: the runner resends it before the next claim, and a parked copy carries it. After a
+ * failure that an outage explains, only a crowded worker parks the message, even while it stops.
+ */
+export function afterFailure(m: Machine): Effect {
+  const { policy, state, worker } = m;
+  const { kind } = state.failure;
+  if (kind === "final") return deadLetter(m, "HANDLER_FAILED");
+  const overflows = worker.crowded && state.message.origin === "source" && !keepsPlace(m);
+  if (kind === "excused") return overflows ? park(m, "for-room") : retryExcused(m);
+  if (kind === "stopped" || worker.cancelled) return giveUp(m);
+  return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryIn(m, state.schedule.next - worker.now);
 }
 
 export function retryExcused(m: Machine): Effect {
@@ -81,30 +96,25 @@ export function retryExcused(m: Machine): Effect {
 function retryIn(m: Machine, delayMs: number): Effect {
   m.signal("yield");
   if (m.worker.stopping) return giveUp(m); // the message is released to the broker, for the next worker
-  return m.worker.outage ? m.await("backoff", { kind: "await-probe" }) : waitForRun(m, "backoff", delayMs);
+  return m.worker.outage ? m.await("backoff", { kind: "await-probe" }) : waitForRun(m, delayMs);
 }
 
-function waitForRun(m: Machine, phase: Phase, delayMs: number): Effect {
-  return m.await(phase, { kind: "wait", delayMs, watched: keepsPlace(m) });
+function waitForRun(m: Machine, delayMs: number): Effect {
+  return m.await("backoff", { kind: "wait", delayMs, watched: keepsPlace(m) });
 }
 
 /** Waits for the next run. For a long wait, it parks the message if the order allows that. */
 export function awaitSchedule(m: Machine): Effect {
-  const { schedule, message, ran, copyable, unparkable } = m.state;
-  const long = schedule.next - m.worker.now > inPlaceMaxMs;
-  const beforeLastTry = message.crashCopy && !ran && copyable && !unparkable;
+  const { schedule, lastTry, copyable, unparkable } = m.state;
+  const long = m.policy.retryPeriodMs > 0 && schedule.next - m.worker.now > inPlaceMaxMs;
+  const beforeLastTry = lastTry && copyable && !unparkable;
   return long && (mayPark(m) || beforeLastTry) ? park(m, "for-retry") : waitInPlace(m);
 }
 
+/** Asks the record as often as a parked copy does. */
 export function waitInPlace(m: Machine): Effect {
+  const { policy, state: { schedule }, worker } = m;
   m.signal("yield");
-  const untilRunMs = m.state.schedule.next - m.worker.now;
-  const untilMarkerMs = untilProgressMs(m);
-  return untilMarkerMs < untilRunMs ? waitForRun(m, "scheduled", untilMarkerMs) : waitForRun(m, "backoff", untilRunMs);
-}
-
-export function afterProgress(m: Machine): Effect {
-  const { phase } = m.state;
-  if (addProgress(m)) return recordProgress(m, phase);
-  return phase === "recording-failure" ? afterCountedFailure(m) : waitInPlace(m);
+  const untilRunMs = schedule.next - worker.now;
+  return waitForRun(m, schedule.onRecord ? Math.min(untilRunMs, policy.parkDelayMs) : untilRunMs);
 }

@@ -19,13 +19,15 @@ export interface Schedule {
   readonly failures: number;
   /** Those whose runs `maxAttempts` limits: they may have had an effect, or they held a slot until a time limit. */
   readonly costly: number;
-  /** The number of the latest grant, which shows that no crash came after it. */
+  /** The grant that failed last, which workers of release 0.2.0 need to rule out a crash. */
   readonly attempt: number;
   /** See `Input.atFault`. */
   readonly atFault: boolean;
+  /** The event's record has the schedule, or will once a save is resent. The record is then the authority, and this is a cache. */
+  readonly onRecord: boolean;
 }
 
-export const emptySchedule: Schedule = { since: 0, next: 0, failures: 0, costly: 0, attempt: 0, atFault: false };
+export const emptySchedule: Schedule = { since: 0, next: 0, failures: 0, costly: 0, attempt: 0, atFault: false, onRecord: false };
 
 export interface RetryPolicy {
   /** With 0, only the number of failures matters. */
@@ -40,33 +42,27 @@ interface Clock {
 }
 
 interface Failure {
-  readonly startedAt: number;
+  readonly lateMs: number;
   readonly costly: boolean;
 }
 
 /** Returns how much of a run's lateness extends the period. An outage or a missing worker must not use it up. */
-function overdueMs({ next }: Schedule, startedAt: number): number {
-  const lateMs = startedAt - next;
+function overdueMs(lateMs: number): number {
   return lateMs > latenessIgnoredMs ? lateMs : 0;
 }
 
 /** Returns the schedule after a failure that counts. `random` is in [0,1). */
-export function afterFailure(before: Schedule, policy: RetryPolicy, failure: Failure, worker: Clock): Schedule {
-  const { startedAt, costly: isCostly } = failure;
+export function withFailure(before: Schedule, policy: RetryPolicy, failure: Failure, worker: Clock): Schedule {
+  const { lateMs, costly: isCostly } = failure;
   const { now, random } = worker;
   const { retryPeriodMs: periodMs, retryDelayMs: delayMs } = policy;
-  const since = before.since === 0 ? now : before.since + overdueMs(before, startedAt);
+  const since = before.since === 0 ? now : before.since + overdueMs(lateMs);
   const costly = before.costly + Number(isCostly);
   const elapsed = now - since;
   let ms = delay([delayMs, Math.max(retryDelayMaxMs, periodMs > 0 ? elapsed / elapsedDivisor : 0)], before.failures, random);
   if (periodMs > elapsed) ms = Math.min(ms, periodMs - elapsed);
   if (isCostly) ms = Math.max(ms, costlyRunAtMs(policy, costly) - elapsed);
   return { ...before, since, costly, failures: before.failures + 1, next: Math.ceil(now + ms) };
-}
-
-/** Returns the schedule of a run that has met another attempt. The time from `startedAt` to `next` counts towards the period. */
-export function yielded(before: Schedule, startedAt: number, next: number): Schedule {
-  return { ...before, since: before.since + overdueMs(before, startedAt), next: Math.ceil(next) };
 }
 
 /**
@@ -77,35 +73,24 @@ function costlyRunAtMs({ retryPeriodMs, maxAttempts }: RetryPolicy, failures: nu
   return retryPeriodMs / 4 ** Math.max(maxAttempts - 1 - failures, 0);
 }
 
-/**
- * Returns the schedule of a message that had failed for `ms` in earlier deliveries. It skips the costly runs that were due
- * in that time, but for the last one.
- */
-export function credited(before: Schedule, policy: RetryPolicy, ms: number, now: number): Schedule {
-  const since = Math.floor(before.since - ms);
-  let [{ costly }, next] = [before, before.next - ms];
-  while (costly > 0 && costly < policy.maxAttempts - 1 && costlyRunAtMs(policy, costly) <= now - since) {
-    next = since + costlyRunAtMs(policy, ++costly);
-  }
-  const failures = Math.max(before.failures, policy.maxAttempts);
-  return { ...before, since, costly, failures, next: Math.ceil(Math.max(next, now)) };
-}
-
 export function isExhausted({ since, failures, costly }: Schedule, policy: RetryPolicy, now: number): boolean {
   const { retryPeriodMs, maxAttempts } = policy;
   return costly >= maxAttempts || (failures >= maxAttempts && (retryPeriodMs === 0 || now - since >= retryPeriodMs));
 }
 
-/** Returns the text to append to the identity header. sdk/vectors/README.md defines it. */
-export function encodeSchedule({ since, next, failures, costly, attempt, atFault }: Schedule): string {
-  return next === 0 ? "" : `&retry=${[since, next, failures, costly, attempt, Number(atFault)].join(".")}`;
+/** Returns the text to append to the identity header, which is also the note of a save. sdk/vectors/README.md defines it. */
+export function encodeSchedule({ since, next, failures, costly, attempt, atFault, onRecord }: Schedule): string {
+  if (next === 0) return "";
+  return `&retry=${[since, next, failures, costly, attempt, Number(atFault)].join(".")}${onRecord ? "&saved=1" : ""}`;
 }
 
 /** Reads an identity header. It limits the times, which come from another machine's clock. */
 export function decodeSchedule(header: string, now: number, periodMs: number): Schedule {
-  const field = new URLSearchParams(header).get("retry") ?? "";
+  const fields = new URLSearchParams(header);
+  const field = fields.get("retry") ?? "";
   if (!/^(\d{1,15}\.){5}[01]$/.test(field)) return emptySchedule;
   const [since = 0, next = 0, failures = 0, costly = 0, attempt = 0, atFault] = field.split(".").map(Number);
   const latest = Math.ceil(now + periodMs);
-  return { since: Math.min(since, now), next: Math.min(next, latest), failures, costly, attempt, atFault: atFault === 1 };
+  const onRecord = fields.get("saved") === "1";
+  return { since: Math.min(since, now), next: Math.min(next, latest), failures, costly, attempt, atFault: atFault === 1, onRecord };
 }

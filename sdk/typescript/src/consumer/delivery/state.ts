@@ -5,8 +5,8 @@
  */
 
 import type { Origin } from "../broker.js";
-import type { CrashRecord, EffectKind } from "./effect.js";
-import type { CrashLevel, InputKind } from "./input.js";
+import type { EffectKind } from "./effect.js";
+import type { InputKind } from "./input.js";
 import { emptySchedule, type RetryPolicy, type Schedule } from "./schedule.js";
 
 /** The part of a consumer's options that decisions depend on. */
@@ -25,18 +25,10 @@ export type Phase =
   | "queued" // earlier messages have the same order key
   | "checking-ids" // the message is unusable, and the configuration may be the cause
   | "delayed" // a parked copy is not due yet
-  | "claiming" // an attempt has begun
-  | "admitting" // the event is granted, and evidence of crashes is being gathered
-  | "running" // the handler runs
-  | "declining" // the grant is being released without a run
+  | "claiming" // the event is claimed and, if it is granted, the handler runs
   | "checking-outage" // the only allowed failure may be the start of an outage
-  | "recording-failure" // a retry marker is being stored after a failure
-  | "saving-schedule" // the schedule is being stored after a failure
-  | "scheduled" // the message waits in place until a retry marker is due
-  | "recording-wait" // that marker is being stored
+  | "saving" // a failure is being stored on the event's record
   | "backoff" // the message waits in place until its next claim
-  | "recording-crash" // the start of the wait for a last try is being stored
-  | "awaiting-last-try" // that wait, for a message that is too large to park
   | "copy-delayed" // a copy waits to be published
   | "copying" // the broker has not confirmed the copy yet
   | "stopping-worker" // a configuration error is about to stop the worker
@@ -47,8 +39,6 @@ export interface Arrival {
   readonly origin: Origin;
   /** It is a copy with the reason CRASHED. */
   readonly crashCopy: boolean;
-  /** It is a copy with the reason IN_DOUBT. */
-  readonly doubtCopy: boolean;
   /** It was parked without a call of any configured function. See unread.ts. */
   readonly unreadCopy: boolean;
   /** The worker holds another unread copy, whose count is no lower. */
@@ -59,6 +49,10 @@ export interface Arrival {
   readonly tombstone: boolean;
   /** A replay leaves this dead letter out. */
   readonly unselected: boolean;
+  /** It is a dead letter without an identity header. */
+  readonly headerless: boolean;
+  /** Its event's latest grant when it was dead-lettered, or 0. */
+  readonly deadAttempt: number;
   /** The number of this delivery and the broker's limit, or 0. */
   readonly count: number;
   readonly limit: number;
@@ -76,7 +70,7 @@ export type ParkPurpose =
   | "for-retry"
   | "for-room" // too many messages wait for the end of an outage
   | "for-last-try"
-  | "for-restart" // the worker stops, and the last try has not crashed it
+  | "for-report" // the worker stops, and the copy carries a failure that the record lacks
   | "for-completion"; // the delivery ends, and the copy carries a completion that Warifu lacks
 
 export interface Copy {
@@ -89,102 +83,91 @@ export interface Copy {
   readonly failures: number;
 }
 
-/** What a delivery knows about the crashes of its event. */
-interface Crashes {
-  readonly level: CrashLevel;
-  /** Whether an earlier attempt may have had an effect. It is absent until a grant has shown that. */
-  readonly lapsed?: boolean;
-  /**
-   * No grant came after the one in the schedule. An expired lease is then left from a handler's error, and an expired
-   * marker from a lost release.
-   */
-  readonly explained: boolean;
-  /** The message has waited in place for its last try. */
-  readonly waited: boolean;
-}
+/** Decides what follows a failure. */
+export type FailureKind =
+  | "counted"
+  | "excused" // an outage explains it
+  | "stopped" // the shutdown has cancelled the handler
+  | "final"; // the event gets no further run
 
-/** What one attempt has gathered. Findings are absent until their call has returned. */
-export interface Evidence {
-  /** The comparison with a saved schedule. With "early", the run is not due. "resaved" has stored it under this grant too. */
-  readonly schedule?: "unread" | "settled" | "early" | "resaved";
-  readonly marker?: "absent" | "found";
-  /** "outdated" is a "parked" record that is older than the retry period. */
-  readonly records?: Readonly<Partial<Record<CrashRecord, "absent" | "found" | "outdated">>>;
-  readonly grant?: InputKind;
-  readonly attempt: number;
-  readonly isolated?: boolean;
-  /** The marker or the record of a last try could not be stored. */
-  readonly incomplete?: boolean;
-  /** The latest call that gathers evidence, and its record. */
-  readonly call?: EffectKind;
-  readonly record?: CrashRecord | undefined;
-  /** What follows the release of a declined grant. */
-  readonly next?: "claim-alone" | "wait" | "park" | "dead-letter";
-}
-
-/** A delivery's way through the retry markers of its event. See progress.ts. */
-interface Progress {
-  /** The markers that it has read or stored. */
-  readonly count: number;
-  /** Its first failure that counts. */
-  readonly began: number;
-  /** The part of the period that passed in earlier deliveries. The next marker is due when this one has added `ownMs`. */
-  readonly inheritedMs: number;
-  readonly ownMs: number;
+/** The handler's latest. */
+interface Failure {
+  /** How long after its scheduled time the run began. */
+  readonly lateMs: number;
+  readonly costly: boolean;
+  readonly atFault: boolean;
+  /** The record awaits its report. */
+  readonly gated: boolean;
+  /** Absent in "checking-outage". */
+  readonly kind?: FailureKind;
 }
 
 /** One delivery. Only a step's own copy is ever changed. */
 export interface State {
   readonly message: Arrival;
   phase: Phase;
-  schedule: Schedule;
-  /** The latest that was begun. */
-  copy: Copy;
-  /** The handler's failures in this delivery, whether they count or not, and the latest one. */
-  failures: number;
-  failure: { readonly startedAt: number; readonly costly: boolean; readonly atFault: boolean; readonly excused?: boolean };
-  /** The handler has run in this delivery. */
-  ran: boolean;
+  /** The effect whose result is the next input. There is none in "new". */
+  awaited: EffectKind | undefined;
+
+  // These are valid once "new" is over.
+  arrivedAt: number;
+  /** The event is believed to wait for its last try. A run or a recorded failure ends that. */
+  lastTry: boolean;
+
+  // These are valid once "reading" is over.
   /** The result of the latest read. */
   identity: InputKind;
   ordered: boolean;
   copyable: boolean;
-  /** A parked copy has no room for its schedule. */
-  unparkable: boolean;
+  /** It comes from a parked copy at first. "claiming" and "checking-outage" replace it. */
+  schedule: Schedule;
+
+  // These are valid from the first "claiming" on.
   /** The delivery has had its turn, and is due. */
   started: boolean;
-  /** It has given up, and only its final copies remain. */
-  leaving: boolean;
+  /** It has begun a claim. */
+  claimed: boolean;
+  /** The handler has run in this delivery. */
+  ran: boolean;
+  /** The handler's failures in this delivery, whether they count or not. */
+  failures: number;
+  /** The event's latest grant that has failed or crashed, as far as the delivery knows. */
+  attempt: number;
+  /** As of the latest deferral. It is 0 after a run. */
+  crashes: number;
   /** It has waited in place for a restore mark. */
   restored: boolean;
   /** What the worker knows and the server does not: the handler has succeeded, or the shutdown has cancelled it. */
   completion: "none" | "unrecorded" | "interrupted";
+
+  // These are valid in "awaiting-function", and from the first "claiming" on.
   /** The waits between claims that do not run the handler. */
   waits: number;
   /** The worker's count of accepted events when this delivery paused fetching. */
   accepted: number;
   /** This event's claims fail although others succeed. */
   failing: boolean;
-  progress: Progress | undefined;
-  crashes: Crashes;
-  evidence: Evidence;
-  /** The current or next attempt is isolated. */
-  alone: boolean;
-  /** The latest grant under which this delivery ran the handler or held the marker. */
-  survived: number;
+
+  /** Valid in "checking-outage" and "saving". */
+  failure: Failure;
+
+  /** Valid in "copy-delayed" and "copying". */
+  copy: Copy;
+  /** An earlier "copying" has shown that a parked copy has no room for its schedule. */
+  unparkable: boolean;
+  /** It has given up, so only "copy-delayed", "copying" and "done" follow. */
+  leaving: boolean;
 }
 
 export const newCopy: Copy = { purpose: "to-dead-letter", headers: "all", reason: "", due: 0, failures: 0 };
-export const noEvidence: Evidence = { attempt: 0 };
-const noFailure = { startedAt: 0, costly: false, atFault: false };
-const noCrashes: Crashes = { level: 0, explained: false, waited: false };
+const noFailure: Failure = { lateMs: 0, costly: false, atFault: false, gated: false };
 
 export function newState(message: Arrival): State {
   return {
-    message, phase: "new", schedule: emptySchedule, copy: newCopy, failures: 0, failure: noFailure, ran: false,
-    identity: "arrived", ordered: false, copyable: false, unparkable: false, started: false, leaving: false, restored: false,
-    completion: "none", waits: 0, accepted: 0, failing: false, progress: undefined,
-    crashes: noCrashes, evidence: noEvidence, alone: false, survived: 0,
+    message, phase: "new", awaited: undefined, arrivedAt: 0, lastTry: false,
+    identity: "arrived", ordered: false, copyable: false, schedule: emptySchedule,
+    started: false, claimed: false, ran: false, failures: 0, attempt: 0, crashes: 0, restored: false, completion: "none",
+    waits: 0, accepted: 0, failing: false, failure: noFailure, copy: newCopy, unparkable: false, leaving: false,
   };
 }
 

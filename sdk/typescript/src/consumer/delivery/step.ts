@@ -1,17 +1,15 @@
 /** The entry to the machine, and a delivery's way to its first claim. */
 
-import { duringAttempt, refusals } from "./attempt.js";
-import { claim, queue } from "./claim.js";
+import { afterAttempt, refusals } from "./attempt.js";
+import { claim, isEarly, queue } from "./claim.js";
 import { copyInTurn, park, parkedCopy, publish, putBack } from "./copy.js";
 import { afterPublish } from "./copy-result.js";
-import { awaitLastTry, beginLastTry } from "./crash.js";
 import { stopGraceMs } from "./delays.js";
 import type { Effect, Signal } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
-import type { CrashMemory, Input, Situation } from "./input.js";
+import { type Input, results, type Situation } from "./input.js";
 import { Machine } from "./machine.js";
-import { recordProgress } from "./progress.js";
-import { afterProgress, awaitSchedule, countFailure, retry } from "./retry.js";
+import { afterFailure, awaitSchedule, countFailure } from "./retry.js";
 import { nearLimit, newCopy, type Policy, putsBack, type State } from "./state.js";
 import { killsReaders, movesUnread, readsAlone } from "./unread.js";
 
@@ -19,15 +17,17 @@ import { killsReaders, movesUnread, readsAlone } from "./unread.js";
 export interface Stepped {
   readonly state: State;
   readonly signals: readonly Signal[] | undefined;
-  readonly memory: CrashMemory | undefined;
   readonly next: Effect;
 }
 
-/** Returns the delivery after an input, which must be the result of the previous step's effect. */
+/** Returns the delivery after an input. It throws unless the input is a result of the previous step's effect. */
 export function step(policy: Policy, state: State, input: Input, worker: Situation): Stepped {
+  const { awaited, phase } = state;
+  const legal = awaited === undefined ? input.kind === "arrived" : results[awaited].includes(input.kind);
+  if (!legal) throw new Error(`the input ${input.kind} cannot follow the effect ${awaited ?? "none"} in the phase ${phase}`);
   const m = new Machine(policy, { ...state }, input, worker);
   const next = dispatch(m);
-  return { state: m.state, signals: m.signals, memory: m.memory, next };
+  return { state: m.state, signals: m.signals, next };
 }
 
 function dispatch(m: Machine): Effect {
@@ -39,19 +39,11 @@ function dispatch(m: Machine): Effect {
     case "queued":
       return afterTurn(m);
     case "claiming":
-    case "admitting":
-    case "running":
-    case "declining":
-      return duringAttempt(m);
+      return afterAttempt(m);
     case "checking-outage":
       return countFailure(m, !m.worker.outage);
-    case "recording-failure":
-    case "recording-wait":
-      return afterProgress(m);
-    case "saving-schedule":
-      return retry(m);
-    case "recording-crash":
-      return awaitLastTry(m);
+    case "saving":
+      return afterFailure(m);
     case "copying":
       return afterPublish(m);
     case "stopping-worker":
@@ -69,10 +61,7 @@ function afterWait(m: Machine): Effect {
   if (phase === "awaiting-function") return read(m);
   if (phase === "checking-ids") return deadLetterUnusable(m);
   if (phase === "delayed") return start(m);
-  if (phase === "backoff" || m.input.kind === "resolved") return claim(m);
-  if (phase === "scheduled") return recordProgress(m, "recording-wait");
-  if (phase === "awaiting-last-try") return beginLastTry(m);
-  return phase === "copy-delayed" ? publish(m, copy) : m.finish("release");
+  return phase === "backoff" ? claim(m) : publish(m, copy);
 }
 
 const read = (m: Machine): Effect => m.await("reading", { kind: "read" });
@@ -81,6 +70,8 @@ const deadLetterUnusable = (m: Machine): Effect => deadLetter(m, refusals[m.stat
 
 function arrive(m: Machine): Effect {
   const { message } = m.state;
+  m.state.arrivedAt = m.worker.now;
+  m.state.lastTry = message.crashCopy;
   if (putsBack(message)) return copyInTurn(m, putBack);
   if (killsReaders(message)) return publish(m, { ...newCopy, reason: "CRASHED" });
   return movesUnread(message) ? park(m, "for-delivery-limit") : read(m);
@@ -113,12 +104,14 @@ function continueSchedule({ state, input }: Machine): void {
   if (state.schedule.next === 0 && input.schedule !== undefined) state.schedule = input.schedule;
 }
 
-/** A parked copy is due every `parkDelayMs`, long before its next run, so that it does not hold up the copies behind it. */
+/**
+ * A parked copy is due every `parkDelayMs`, long before its next run, so that it does not hold up the copies behind it. It
+ * then asks the record, which an operator or a duplicate may have changed.
+ */
 function start(m: Machine): Effect {
   const { state } = m;
   state.started = true;
   state.waits = 0;
   state.failing = false;
-  state.alone = state.message.origin === "deadLetter" && state.message.crashCopy;
-  return state.schedule.next > m.worker.now ? awaitSchedule(m) : claim(m);
+  return isEarly(m) && !state.schedule.onRecord ? awaitSchedule(m) : claim(m);
 }

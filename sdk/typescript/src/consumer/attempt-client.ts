@@ -1,0 +1,88 @@
+/** Adapts the client of a `withService` handler to one attempt of the loop. It adds the gate, and the completions of copies. */
+
+import type { ClaimOptions, Handler } from "../api/call.js";
+import type { Grant, Result, WarifuEvent } from "../api/event.js";
+import { type Gate, type LoopCall, loopCallKey, noProgress, type Save } from "../api/progress.js";
+import type { AttemptProgress } from "./attempt-progress.js";
+import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
+import { keyOf } from "./finished-runs.js";
+import type { Job } from "./job.js";
+import type { ServiceClient } from "./supervisor.js";
+
+class Call implements LoopCall {
+  found: LoopCall["found"];
+  failed: LoopCall["failed"];
+  save: Save | undefined;
+  /** Why an earlier failure is still unreported. */
+  unreported: { readonly error: unknown } | undefined;
+
+  constructor(
+    readonly gate: Gate | undefined,
+    private readonly progress: AttemptProgress,
+  ) {}
+
+  beforeClaim(save: Save): Promise<void> | undefined {
+    this.save = save;
+    return this.progress.resendReport(save)?.catch((error: unknown) => {
+      this.unreported = { error };
+    });
+  }
+}
+
+export class AttemptClient {
+  constructor(
+    private readonly job: Job,
+    private readonly progress: AttemptProgress,
+    private readonly client: ServiceClient,
+    /** The handler has a completion of the event that Warifu has refused. */
+    private readonly hasFinished: boolean,
+  ) {}
+
+  async do(event: WarifuEvent, run: Handler, options?: ClaimOptions): Promise<Result> {
+    const { job, progress, client } = this;
+    const carried = client.observing ? undefined : this.#carried(event);
+    if (carried) await sendCompletion(client, event, carried, job.loop.abort.signal);
+    // A grant that only stores a completion needs no gate.
+    const call = new Call(carried || this.hasFinished ? undefined : progress.gate, progress);
+    const gated = { ...options, [loopCallKey]: call };
+    let result: Result;
+    try {
+      result = await client.do(event, (grant, lease) => this.#underGrant(event, grant, lease, run), gated);
+    } finally {
+      const { save, failed, found = noProgress } = call;
+      if (save && failed) await progress.noteFailure(save, failed.grant, found, failed.noEffect);
+    }
+    if (result.decision === "IN_PROGRESS" && call.found) {
+      if (call.unreported) throw call.unreported.error; // the record takes that failure for a crash
+      progress.noteDeferral(call.found);
+    }
+    const accepted = result.decision === "GRANTED" || result.decision === "DUPLICATE";
+    if (accepted && job.finished?.event === keyOf(event)) this.#setFinished(undefined);
+    return result;
+  }
+
+  async #underGrant(event: WarifuEvent, grant: Grant, lease: AbortSignal, run: Handler): Promise<Awaited<ReturnType<Handler>>> {
+    if (grant.unprotected) return run(grant, lease);
+    const carried = grant.attempt > 1 && this.#carried(event); // attempt 1 belongs to a new record
+    if (carried) return completionOf(carried);
+    // A grant describes only the attempt before it. A release of an unused grant can hide an expired lease.
+    const mayHideLapse = grant.attempt > 2 && !this.job.ran;
+    const done = (await run(mayHideLapse ? { ...grant, takeover: "LEASE_LAPSED" } : grant, lease)) ?? {};
+    this.#setFinished({ event: keyOf(event), attemptId: grant.attemptId, fence: grant.fence, done });
+    return done;
+  }
+
+  #setFinished(finished: CarriedCompletion | undefined): void {
+    const { job } = this;
+    if (this.progress.ended) return;
+    job.finished = finished;
+    if (finished) job.loop.finished.set(job, finished);
+    else job.loop.finished.delete(job);
+  }
+
+  /** Returns the completion that this message or another copy of it has brought. */
+  #carried(event: WarifuEvent): CarriedCompletion | undefined {
+    const carried = this.job.carried ?? this.job.loop.carried.get(this.job);
+    return carried && carried.event === keyOf(event) ? carried : undefined;
+  }
+}
