@@ -5,6 +5,7 @@ import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { applyEvent, checkCall } from "./apply.js";
+import { decodeAttempts, encodeAttempts, type SideRow } from "./attempts.js";
 import { cancelStatement, checkCancellable } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient, QueryFn } from "./driver.js";
 import { isExecutor } from "./database.js";

@@ -32,7 +32,7 @@ const time = (name: string, at: number) => at !== 0 && `${name}=${seconds(at - e
 const join = (words: (string | number | false | undefined)[], separator = " ") => words.filter(Boolean).join(separator);
 
 function describe({ state, signals = [], next }: Stepped): string {
-  return `${state.phase}: ${join([...signals.toSorted(), describeEffect(state, next)], ", ")}`;
+  return `${state.phase}: ${join([...[...signals].sort(), describeEffect(state, next)], ", ")}`;
 }
 
 function describeEffect({ copy, schedule, attempt }: State, effect: Effect): string {
