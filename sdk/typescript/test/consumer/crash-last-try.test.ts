@@ -1,21 +1,23 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { withService } from "../../src/consumer.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { simulateCrashes, crashMarkerId, recordLastTry, parkedSuspectCopy } from "./crashes.js";
+import { parkedSuspectCopy, simulateCrashes } from "./crashes.js";
 import { advanceSeconds, hang, setupConsumer } from "./setup.js";
 
 // A suspect is a message that was running during repeated worker crashes. It is parked, and then gets one last try alone.
-// It is dead-lettered only if that try crashes too. A worker holds the event's crash marker during the try, so an expired
-// marker shows a crash. `parkedSuspectCopy("1f")` is a parked copy of one delivery, and "2e" is that of a duplicate. The crash
-// record with the suffix "tried1fx0" shows that the last try of the copy "1f" has started.
+// It is dead-lettered only if that try crashes too. `parkedSuspectCopy("1f")` is a parked copy of one delivery, and "2e" is
+// that of a duplicate.
 beforeEach(() => void vi.useFakeTimers());
+
+/** It has passed when `simulateCrashes` returns. */
+const retryPeriodMs = 500;
 
 test("deploys during outages do not dead-letter duplicates of a suspect", async () => {
   const env = setupConsumer();
   env.broker.limit = 100;
   await simulateCrashes(env, 3, ["a"]);
   const held: { headers: Readonly<Record<string, string>> }[] = [parkedSuspectCopy("1f"), parkedSuspectCopy("2e")];
-  // Each worker starts one copy's last try, and is stopped during an outage, so it cannot release the marker.
+  // Each worker starts one copy's last try, and is stopped during an outage, so it cannot report the cancelled run.
   for (let n = 0; n < 2; n++) {
     const [client, outages] = [env.server.client(), [] as { end(): void }[]];
     const handler = withService(client, async (_message, _grant, signal) => {
@@ -24,7 +26,7 @@ test("deploys during outages do not dead-letter duplicates of a suspect", async 
       signal.throwIfAborted();
     });
     env.broker.send(["a"], held.shift(), "parking");
-    const { stop } = env.start({ handler });
+    const { stop } = env.start({ handler, retryPeriodMs });
     await advanceSeconds(60);
     await stop();
     await Promise.all([client.close().catch(() => undefined), advanceSeconds(30)]);
@@ -33,13 +35,13 @@ test("deploys during outages do not dead-letter duplicates of a suspect", async 
     held.push(...env.broker.queues.parking.splice(0));
   }
   env.broker.send(["a"], held[0], "parking");
-  env.start();
+  env.start({ retryPeriodMs });
   await advanceSeconds(300);
   env.expectDeadLetters([]);
   env.expectEffects(["a"]);
 });
 
-test("a worker's own lost release does not count as a crash of the last try", async () => {
+test("a worker's own lost lease does not count as a crash of the last try", async () => {
   const env = setupConsumer();
   const outages: { end(): void }[] = [];
   // The handler has its own client, because the outage must not open the circuit breaker of env.client.
@@ -53,28 +55,26 @@ test("a worker's own lost release does not count as a crash of the last try", as
   });
   await simulateCrashes(env, 3, ["a"]);
   env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
-  env.start({ handler });
+  env.start({ handler, retryPeriodMs });
   await advanceSeconds(60);
   outages[0]?.end();
-  await env.claimElsewhere(crashMarkerId("a")); // as if the release did not arrive
   await advanceSeconds(300);
   env.expectDeadLetters([]);
   env.expectEffects(["a"]);
 });
 
 test("a deploy before the last try runs does not use it up", async () => {
-  const env = setupConsumer();
+  const env = setupConsumer(({ id }) => id === "busy" && sleep(15_000));
   env.broker.limit = 100;
   await simulateCrashes(env, 3, ["a"]);
-  await env.claimElsewhere(`${crashMarkerId("a")}/tried1fx0`); // the worker gets no confirmation of its crash record
-  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
-  const { stop } = env.start();
-  await advanceSeconds(10);
+  env.broker.send(["busy"]);
+  const { stop } = env.start({ retryPeriodMs });
+  await advanceSeconds(2);
+  env.broker.send(["a"], parkedSuspectCopy("1f"), "parking"); // it waits for the running handler
+  await advanceSeconds(8);
   await stop();
-  env.expectEffects([]);
-  await simulateCrashes(env, 1, ["a", crashMarkerId("a")]); // as if its releases were lost
-  await recordLastTry(env, "a", "1fx0");
-  env.start();
+  expect(env.effects.splice(0)).toEqual(["busy"]);
+  env.start({ retryPeriodMs });
   await advanceSeconds(60);
   env.expectEffects(["a"]);
 });
@@ -92,7 +92,7 @@ test.each([0, 1, 2])("a slow last try never overlaps with messages that were int
   await simulateCrashes(env, 3, ["a"]);
   await simulateCrashes(env, crashes, ["early", "late"]);
   env.broker.send(["early"]);
-  env.start();
+  env.start({ retryPeriodMs });
   await advanceSeconds(10);
   env.broker.send(["a"], parkedSuspectCopy("1f"), "parking");
   await advanceSeconds(130);
@@ -128,7 +128,6 @@ test("a hung suspect blocks others briefly before its last try", async () => {
 
 test("a dead letter that is published again runs", async () => {
   const env = setupConsumer();
-  await recordLastTry(env, "a");
   await simulateCrashes(env, 4, ["a"]);
   env.broker.send(["a"], { headers: { "warifu-reason": "CRASHED" } }, "parking");
   env.start();
@@ -137,17 +136,4 @@ test("a dead letter that is published again runs", async () => {
   env.broker.send(["a"]);
   await advanceSeconds(10);
   env.expectEffects(["a"]);
-});
-
-test("a crash marker that another worker holds postpones the run without pausing the worker", async () => {
-  const env = setupConsumer();
-  await simulateCrashes(env, 2, ["a"]);
-  await env.claimElsewhere(crashMarkerId("a"));
-  env.broker.send(["a"]);
-  env.start();
-  await advanceSeconds(10);
-  env.expectEffects([]);
-  expect(env.logCount("fetching paused")).toBe(0);
-  await advanceSeconds(60);
-  expect(env.broker.counts.acked).toBeGreaterThan(0);
 });

@@ -1,6 +1,6 @@
-import { createHash } from "node:crypto";
 import { beforeEach, expect, test, vi } from "vitest";
 import { withService } from "../../src/consumer.js";
+import { simulateCrashes } from "./crashes.js";
 import { advanceSeconds, hang, setupConsumer } from "./setup.js";
 
 // Under the HOLD policy, an expired lease puts an event in doubt. Recovery resolves it with a lookup function that checks
@@ -38,24 +38,17 @@ test("lookups resolve in-doubt events, and only those whose lookup fails are par
   expect(consumer.stats()).toMatchObject({ duplicates: 1, failures: 0, parked: 2 });
 });
 
-// The event has crashed three workers. The last one held the crash marker, a record whose expired lease shows a crash.
+// Each of the first three runs ends in a crash, and each lookup finds no effect of "kills".
 test.each([["charged", 0], ["kills", 1]])(
   "recovering %s parks the event only if it must run again",
   async (id, parked) => {
     const { env, start } = setupRecovery();
-    for (let n = 0; n < 2; n++) {
-      await env.claimElsewhere(id);
-      env.server.resolveRetry("orders", id);
-    }
-    const marker = `warifu/crash/${createHash("sha256").update(id).digest("hex")}`;
-    await env.claimElsewhere(id);
-    await env.claimElsewhere(marker);
+    await simulateCrashes(env, 3, [id], { delayMs: 0, lookup: () => ({ found: false }) });
     env.broker.send([id]);
     const consumer = start();
     await advanceSeconds(60);
     expect(consumer.stats().parked).toBe(parked);
-    // Only a run reads the marker.
-    expect(env.server.lookup("orders", marker).state).toBe(parked ? "RELEASED" : "IN_PROGRESS");
+    expect(env.server.lookup("orders", id).state).toBe(parked ? "IN_DOUBT" : "COMPLETED");
   },
 );
 

@@ -1,7 +1,6 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { sleep } from "../../src/runtime/clock.js";
 import { retryable } from "../../src/index.js";
-import { simulateCrashes } from "./crashes.js";
 import { advanceSeconds, hang, numberedIds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -116,12 +115,9 @@ test("closing the client after a shutdown does not wait for the leases", async (
   outage.end();
 });
 
-test("a crash marker whose release hangs does not delay the shutdown", async () => {
-  const env = setupConsumer(() => {
-    vi.spyOn(env.client, "release").mockImplementation(() => sleep(5000).then(() => undefined));
-    return sleep(1e6);
-  });
-  await simulateCrashes(env, 2, ["a"]);
+test("a failure report that hangs does not delay the shutdown", async () => {
+  const env = setupConsumer(() => sleep(1e6));
+  env.server.slow(Infinity, 60_000, "save");
   env.broker.send(["a"]);
   const { controller, ended } = env.start();
   await advanceSeconds(5);

@@ -1,9 +1,11 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { expect, test, vi } from "vitest";
 import { type ConsumerOptions, type CopyWarning, createConsumer, type Warning } from "../../src/consumer.js";
-import {
-  activeLeaseId, crashRecordId, keyedSourceId, markerId, retryMarkerId, reuseRecordId, savedScheduleId, sharedCompletionId,
-} from "../../src/consumer/bookkeeping-names.js";
+import { activeLeaseId, keyedSourceId, readRecordIds, reuseRecordId } from "../../src/consumer/bookkeeping-names.js";
+import { emptySchedule } from "../../src/consumer/delivery/schedule.js";
+import { decodeReport, encodeReport } from "../../src/consumer/failure-report.js";
+import { decodeDeadAttempt } from "../../src/consumer/identity.js";
+import { type Attempts, begin, decodeAttempts, encodeAttempts, failed } from "../../src/pg/attempts.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
 import { DeliveryTrace, OutageTrace } from "./traces.js";
@@ -24,29 +26,73 @@ test.each(traces)("%s: %s", (file, _, text) => {
   }
 });
 
-// The loop stores its own state, such as crash counts, as events. Workers of both SDKs must derive the same IDs for them.
+test.each([
+  ["another effect's result", ["arrived", "confirmed"]],
+  ["an input after the end", ["arrived", "skipped", "elapsed"]],
+  ["a second arrival", ["arrived", "arrived"]],
+  ["no arrival", ["elapsed"]],
+])("an illegal input throws: %s", (_, inputs) => {
+  const trace = new DeliveryTrace();
+  for (const input of inputs.slice(0, -1)) trace.run([input]);
+  expect(() => trace.run(inputs.slice(-1))).toThrow("cannot follow");
+});
+
+// The loop stores some state of its own as events. Workers of both SDKs must derive the same IDs for them.
 test("the bookkeeping events have the Go SDK's names", () => {
-  const { event_id: id, root, attempt, number, digest, names } = JSON.parse(read("bookkeeping.json")) as {
-    event_id: string;
-    root: string;
-    attempt: number;
-    number: number;
-    digest: string;
-    names: Record<string, string>;
-  };
-  const records = ["alone", "parked", "waiting", "tried", "dead"] as const;
+  const { source, position, body, round, number, digest, names } = JSON.parse(read("bookkeeping.json")) as
+    Record<"source" | "position" | "body" | "digest", string> & { round: number; number: number; names: Record<string, string> };
   expect({
-    ...Object.fromEntries(records.map((record) => [record, crashRecordId(id, record, root, attempt)])),
-    marker: markerId(id, false),
-    "replay marker": markerId(id, true),
-    "tried without a lineage": crashRecordId(id, "tried", undefined, attempt),
-    "retry marker": retryMarkerId(id, number),
-    "saved schedule": savedScheduleId(id, attempt),
-    "active lease": activeLeaseId(id),
-    "keyed source": keyedSourceId(id),
-    "shared completion": sharedCompletionId(id),
+    "active lease": activeLeaseId(source),
+    "keyed source": keyedSourceId(source),
+    "read record": readRecordIds(source, position, Buffer.from(body), round)(number),
     reuse: reuseRecordId(Buffer.from(digest, "hex")),
   }).toEqual(names);
+});
+
+const reports = JSON.parse(read("reports.json")) as {
+  valid: (Record<"header" | "attempt_id" | "fence" | "consumer" | "event_id", string> & { no_effect: boolean })[];
+  invalid: string[];
+  dead_letters: { header: string; attempt: number }[];
+};
+
+test.each(reports.valid)("a carried report round-trips: $header", (c) => {
+  const report = decodeReport(c.header, emptySchedule);
+  const grant = { consumer: c.consumer, eventId: c.event_id, attemptId: c.attempt_id, fence: BigInt(c.fence) };
+  expect(report).toMatchObject({ grant, failure: { release: c.no_effect } });
+  expect(encodeReport(report)).toBe(c.header);
+});
+
+test.each(reports.invalid)("a header has no report: %s", (header) => {
+  expect(decodeReport(header, emptySchedule)).toBeUndefined();
+});
+
+test.each(reports.dead_letters)("a dead letter's attempt: $header", ({ header, attempt }) => {
+  expect(decodeDeadAttempt(header)).toBe(attempt);
+});
+
+interface RowCase {
+  name: string;
+  crashes: number;
+  text: string;
+  after: unknown;
+}
+const sideRows = JSON.parse(read("side-rows.json")) as {
+  now: number;
+  begin: (RowCase & { crashes_max: number; restart: boolean; found: unknown })[];
+  fail: (RowCase & { attempt: number; due: number; give_up: boolean; note: string })[];
+};
+const stored = (row: Attempts | undefined) => (row ? { crashes: row.crashes, text: encodeAttempts(row) } : null);
+
+test.each(sideRows.begin)("an inbox begins an attempt: $name", (c) => {
+  const gate = { crashesMax: c.crashes_max, restart: c.restart, failClosed: false };
+  const { found: { ageMs, dueInMs, givenUp, ...rest }, row } = begin(decodeAttempts(c.crashes, c.text), gate, sideRows.now);
+  expect({ ...rest, age_ms: ageMs, due_in_ms: dueInMs, given_up: givenUp }).toEqual(c.found);
+  expect(stored(row)).toEqual(c.after);
+});
+
+test.each(sideRows.fail)("an inbox stores a failure: $name", (c) => {
+  const failure = { due: c.due, giveUp: c.give_up, note: c.note, release: true };
+  expect(stored(failed(decodeAttempts(c.crashes, c.text), c.attempt, failure, sideRows.now))).toEqual(c.after);
 });
 
 const { startup, undeclared, logs } = JSON.parse(read("worker.json")) as {

@@ -1,12 +1,12 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { type MessageHandler, withService } from "../../src/consumer.js";
+import { retryable } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { simulateCrashes, crashMarkerId } from "./crashes.js";
-import { advanceSeconds, LogEntry, setupConsumer } from "./setup.js";
+import { simulateCrashes } from "./crashes.js";
+import { advanceSeconds, failingHandler, LogEntry, setupConsumer } from "./setup.js";
 
 // A wrapper is an application's MessageHandler that delegates to the SDK's. Crash detection must work through it: an event
-// that was running in a crash runs alone, and after three crashes it is parked (moved to a retry queue). The crash marker is
-// a record that the worker claims while such an event runs.
+// that was running in a crash runs alone, and after three crashes it is parked (moved to a retry queue).
 beforeEach(() => void vi.useFakeTimers());
 
 test.each([1, 2])("a wrapper runs two events of a message at once after %i crashes", async (crashes) => {
@@ -46,20 +46,43 @@ test("a call that outlives its wrapper still sees the earlier lease expiry as a 
   expect(seen).toMatchObject([{ attempt: 3, takeover: "LEASE_LAPSED" }]);
 });
 
-test("a wrapper that returns during the claim of the crash marker leaves it released", async () => {
-  const env = setupConsumer();
-  await simulateCrashes(env, 2, ["a"]);
-  const claim = env.client.claim.bind(env.client);
-  vi.spyOn(env.client, "claim").mockImplementationOnce((...args) => sleep(1500).then(() => claim(...args)));
+test("a call that fails after its wrapper has returned is no crash", async () => {
+  const fail = failingHandler("a", 5);
+  const env = setupConsumer((message) => sleep(1500).then(() => fail(message)));
   const inner = env.options.handler;
   const handle: MessageHandler["handle"] = (call) =>
     Promise.race([inner.handle(call), sleep(1000).then(() => ({ outcome: "IN_PROGRESS" as const }))]);
-  env.start({ handler: { ...inner, handle } });
-  await advanceSeconds(1); // a new worker's first takeovers wait for the parked copies
   env.broker.send(["a"]);
-  await advanceSeconds(120);
+  env.start({ handler: { ...inner, handle } });
+  await advanceSeconds(20); // less than a lease
   env.expectEffects(["a"]);
-  expect(env.server.lookup("orders", crashMarkerId("a")).state).toBe("RELEASED");
+});
+
+test("a wrapper that goes on after a failure keeps one schedule", async () => {
+  const env = setupConsumer();
+  const inner = withService(env.client, (_, { eventId }) => {
+    if (eventId === "a") throw retryable("bad");
+  });
+  const handle: MessageHandler["handle"] = async (call) => {
+    const first = await inner.handle(call);
+    await inner.handle({ ...call, event: { ...call.event, id: "receipt" } });
+    return first;
+  };
+  env.broker.send(["a"]);
+  env.start({ handler: { ...inner, handle }, retryPeriodMs: 120_000 });
+  await advanceSeconds(130);
+  env.expectDeadLetters(["HANDLER_FAILED"]);
+});
+
+test("crashes are counted through a wrapper of the client", async () => {
+  const env = setupConsumer();
+  const { client } = env;
+  const handler = withService({ do: (event, run, options) => client.do(event, run, { ...options }), policy: client.policy.bind(client) }, () => undefined);
+  await simulateCrashes(env, 3, ["a"]);
+  env.broker.send(["a"]);
+  const { consumer } = env.start({ handler });
+  await advanceSeconds(20);
+  expect(consumer.stats()).toMatchObject({ applied: 0, parked: 1 });
 });
 
 test("crash detection follows the event ID that a wrapper claims", async () => {

@@ -61,8 +61,9 @@ const goEquivalents: Readonly<Record<string, string>> = {
 };
 
 test("the SQL matches the Go SDK's, except for casts to text", () => {
-  const { forget, recorded, countAdd, countDelete, ...shared } = statementsOf("warifu_inbox");
-  for (const [name, ours] of Object.entries({ add: countAdd, delete: countDelete })) {
+  const { forget, recorded, sideLock, sidePut, sideDelete, ...shared } = statementsOf("warifu_inbox");
+  const lock = sideLock.replace("RETURNING metadata", "RETURNING metadata::INT8");
+  for (const [name, ours] of Object.entries({ lock, put: sidePut, delete: sideDelete })) {
     expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(ours);
   }
   const files: Record<string, string> = { lock: "lock.postgres", sweepScan: "sweep_scan" };

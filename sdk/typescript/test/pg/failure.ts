@@ -5,7 +5,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { dispositionOf } from "../../src/api/disposition.js";
 import { WarifuError } from "../../src/api/error.js";
 import { isRetryable } from "../../src/pg.js";
-import { addAttempts } from "../../src/pg/attempts.js";
+import type { Inbox } from "../../src/pg/inbox.js";
+import { type HasSideRows, sideRowKey } from "../../src/pg/attempts.js";
 import { deliver, newInbox, type OpenShop } from "./shop.js";
 import { event } from "./stock.js";
 
@@ -58,15 +59,21 @@ export function failureTests(open: OpenShop): void {
     await shop.expectQuantityAndRecords(100, 0);
   });
 
-  test("the attempt counter is atomic, separate from the event, and swept", async () => {
+  test("the side row is atomic, separate from the event, and swept", async () => {
     const shop = await open();
-    const add = (delta: number, box = newInbox()): Promise<number> => addAttempts(box, shop.pool, "stock", "e", delta);
-    expect((await Promise.all([add(1), add(1), add(1)])).sort()).toEqual([1, 2, 3]);
-    expect((await shop.observer.query("SELECT consumer FROM warifu_inbox")).rows).toEqual([{ consumer: "stock#attempts" }]);
+    const { signal } = new AbortController();
+    const rowOf = (box: Inbox & HasSideRows = newInbox()) => box[sideRowKey]!(shop.pool, { consumer: "stock", id: "e" });
+    const crash = () => rowOf().update((row) => ({ ...row, crashes: row.crashes + 1, attempt: row.attempt + 1, note: "a b" }), signal);
+    const rows = async () => (await shop.observer.query("SELECT consumer, metadata, content_type FROM warifu_inbox")).rows as unknown[];
+    await rowOf().update(() => undefined, signal);
+    expect(await rows()).toEqual([]);
+    await Promise.all([crash(), crash(), crash()]);
+    await rowOf(newInbox().forTenant("other")).delete(signal);
+    expect(await rows()).toEqual([{ consumer: "stock#attempts", metadata: "3", content_type: "3.0.0.0 a b" }]);
     expect((await deliver(shop.pool, "e", -1)).decision).toBe("GRANTED");
-    expect([await add(-1, newInbox().forTenant("other")), await add(-1), await add(-2)]).toEqual([0, 2, 0]);
+    await rowOf().delete(signal);
     await shop.expectQuantityAndRecords(99, 1);
-    await add(1);
+    await crash();
     await shop.ageRecordsByADay();
     expect(await newInbox().sweep(shop.pool)).toBe(2);
   });

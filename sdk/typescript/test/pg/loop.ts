@@ -3,7 +3,9 @@
 import { getEventListeners } from "node:events";
 import { expect, it } from "vitest";
 import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
-import { LogEntry, FakeBroker, hang, numberedIds } from "../consumer/setup.js";
+import { type HasSideRows, sideRowKey } from "../../src/pg/attempts.js";
+import type { Inbox } from "../../src/pg/inbox.js";
+import { LogEntry, FakeBroker, handlerFailedReasons, hang, numberedIds } from "../consumer/setup.js";
 import { waitUntil } from "../time.js";
 import { newInbox, type OpenShop } from "./shop.js";
 import { changeStock } from "./stock.js";
@@ -43,6 +45,24 @@ export function loopTests(open: OpenShop): void {
     expect(consumer.stats()).toMatchObject({ abandoned: 1, deadLettered: 0 });
   });
 
+  it("shares the failures of duplicates in the side row, and counts the crashes that release 0.2.0 has left there", async () => {
+    const shop = await open();
+    const [broker, stop, runs] = [new FakeBroker(), new AbortController(), [] as string[]];
+    const inbox: Inbox & HasSideRows = newInbox();
+    const handler = withInbox(inbox, shop.pool, ({ id }) => Promise.reject(new Error(`run ${runs.push(id)} failed`)));
+    await inbox[sideRowKey]!(shop.pool, { consumer: "orders", id: "kills" }).update((row) => row, stop.signal);
+    await shop.pool.query("UPDATE warifu_inbox SET metadata = '4', content_type = ''");
+    broker.firstCount = 2;
+    broker.send(["bad", "bad", "bad", "kills"]);
+    const options = { retryDelayMs: 10, maxAttempts: 3, logger: { warn: () => undefined } };
+    const running = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options }).run(stop.signal);
+    await waitUntil(() => broker.counts.acked === 4).finally(() => stop.abort());
+    await running;
+    expect(runs).toEqual(["bad", "bad", "bad"]);
+    const reasons = broker.queues.deadLetter.map(({ headers }) => headers["warifu-reason"]);
+    expect(reasons.sort()).toEqual(["CRASHED", ...handlerFailedReasons(3)]);
+  });
+
   it("tells the messages at a reused position apart, also after the earlier record has expired", async () => {
     const shop = await open();
     const [broker, stop] = [new FakeBroker(), new AbortController()];
@@ -59,6 +79,6 @@ export function loopTests(open: OpenShop): void {
     }
     stop.abort();
     await running;
-    await shop.expectQuantityAndRecords(98, 2); // the qualified ID and its reuse marker
+    await shop.expectQuantityAndRecords(98, 2); // the qualified ID and its reuse record
   });
 }

@@ -43,9 +43,12 @@ function awaitLastTry(m: Machine, waitMs: number): Effect {
  * Whether the message was published after its event had been given up. A person may have done that after a fix, so it gets a
  * run. A redelivery does not, because it may be what has just killed the worker.
  */
-export function wasSentAgain({ policy, state: { message, arrivedAt }, input: { ageMs = 0, givenUp = false }, worker }: Machine): boolean {
+export function wasSentAgain({ policy, state: { message, arrivedAt }, input, worker }: Machine): boolean {
+  const { ageMs = 0, crashes = 0, givenUp = false } = input;
   const arrivedLater = ageMs > worker.now - arrivedAt;
   const firstDelivery = message.count === 1 || (message.count === 0 && givenUp); // some brokers do not count deliveries
-  const longAfter = policy.retryPeriodMs > 0 && ageMs >= policy.retryPeriodMs;
+  // Each crash after the last try doubles that time, or restarts that outlast the period would never end.
+  const doublings = Math.max(crashes - (parkAtCrashes + 1), 0);
+  const longAfter = policy.retryPeriodMs > 0 && ageMs >= policy.retryPeriodMs * 2 ** doublings;
   return message.origin === "source" && arrivedLater && (firstDelivery || longAfter);
 }
