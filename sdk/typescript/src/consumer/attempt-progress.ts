@@ -73,7 +73,7 @@ export function saveFailure(job: Job, giveUp: boolean): Promise<Input> {
   return sendReport(job);
 }
 
-/** Sends the report of the latest attempt, unless a wrapping handler's later claim has. */
+/** Sends the report of the latest attempt, if the job still has it. */
 export async function sendReport(job: Job): Promise<Input> {
   try {
     if (job.unreported) await send(job, job.unreported);

@@ -42,9 +42,10 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   const { kind, cause } = classify(event, result, Date.now());
   const saves = kind === "failed" || kind === "permanent" || kind === "unavailable";
   if (progress.failed && !saves) await sendReport(job); // the lease was lost, or a wrapping handler has dropped the error
-  // A wrapping handler may go on after a failure. The record that has deferred its next claim has the schedule.
-  const wentOn = kind === "failed" && progress.failed !== undefined && job.unreported === undefined;
-  if (progress.deferred && (kind === "in-progress" || wentOn)) return deferral(job, progress.deferred);
+  // A wrapping handler may go on after a failure. Its next claim then sends the report, without a schedule. If that claim is
+  // deferred, its record has the schedule. Otherwise the delivery must keep its own, or its retries would never end.
+  const reported = progress.failed !== undefined && job.unreported === undefined;
+  if (progress.deferred && (kind === "in-progress" || (kind === "failed" && reported))) return deferral(job, progress.deferred);
   // A look at the record before the run is due must not replace the error for which the message waits.
   const looked = (kind === "in-progress" || kind === "undecided") && job.state.schedule.next > Date.now();
   if (!looked) job.cause = cause;
@@ -71,7 +72,7 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
     costly: failed && (timedOut || (!rolledBack && !isRetryable(cause))),
     counts: job.trail.counts === true,
     atFault: job.trail.atFault === true,
-    ...(saves && progress.failed && { gated: true, ...inputOf(job, progress.failed) }),
+    ...(saves && !reported && progress.failed && { gated: true, ...inputOf(job, progress.failed) }),
   };
 }
 

@@ -16,25 +16,23 @@ test("deploys during outages do not dead-letter duplicates of a suspect", async 
   const env = setupConsumer();
   env.broker.limit = 100;
   await simulateCrashes(env, 3, ["a"]);
-  const held: { headers: Readonly<Record<string, string>> }[] = [parkedSuspectCopy("1f"), parkedSuspectCopy("2e")];
-  // Each worker starts one copy's last try, and is stopped during an outage, so it cannot report the cancelled run.
-  for (let n = 0; n < 2; n++) {
+  // Each worker starts the last try, and is stopped during an outage, so it cannot report the cancelled run.
+  for (const root of ["1f", "2e"]) {
     const [client, outages] = [env.server.client(), [] as { end(): void }[]];
     const handler = withService(client, async (_message, _grant, signal) => {
       outages.push(env.server.storeOutage());
       await sleep(Infinity, signal);
       signal.throwIfAborted();
     });
-    env.broker.send(["a"], held.shift(), "parking");
+    env.broker.send(["a"], parkedSuspectCopy(root), "parking");
+    env.broker.queues.parking.reverse(); // the duplicate comes before the copy with the report
     const { stop } = env.start({ handler, retryPeriodMs });
     await advanceSeconds(60);
     await stop();
     await Promise.all([client.close().catch(() => undefined), advanceSeconds(30)]);
     expect(outages).toHaveLength(1);
     outages[0]?.end();
-    held.push(...env.broker.queues.parking.splice(0));
   }
-  env.broker.send(["a"], held[0], "parking");
   env.start({ retryPeriodMs });
   await advanceSeconds(300);
   env.expectDeadLetters([]);

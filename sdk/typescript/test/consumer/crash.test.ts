@@ -22,7 +22,7 @@ test.each([1, 2, 3])("events run alone after %i crashes", async (crashes) => {
   await simulateCrashes(env, crashes, numberedIds("s", 8));
   env.broker.expires = false;
   env.broker.send([...numberedIds("s", 8), ...numberedIds("z", 50)]);
-  const { consumer } = env.start({ handler, retryPeriodMs: 5000 });
+  const { consumer } = env.start({ handler, retryPeriodMs: 8000 });
   await advanceSeconds(15);
   // No other handler was running at the start or at the end of any suspect's run. All 8 + 50 events are applied.
   expect(suspects).toEqual(numberedIds("s", 8).map(() => [0, 0, "LEASE_LAPSED"]));

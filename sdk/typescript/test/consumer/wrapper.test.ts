@@ -69,8 +69,8 @@ test("a wrapper that goes on after a failure keeps one schedule", async () => {
     return first;
   };
   env.broker.send(["a"]);
-  env.start({ handler: { ...inner, handle }, retryPeriodMs: 120_000 });
-  await advanceSeconds(130);
+  env.start({ handler: { ...inner, handle }, retryPeriodMs: 40_000 });
+  await advanceSeconds(45);
   env.expectDeadLetters(["HANDLER_FAILED"]);
 });
 
