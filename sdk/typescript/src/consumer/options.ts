@@ -59,7 +59,7 @@ export interface ConsumerOptions {
   /**
    * How long a message may keep failing before it is dead-lettered. The consumer's redelivery window limits it. Default:
    * one hour, unless `maxAttempts` is set. Then only `maxAttempts` limits the retries.
-   * Without a period, the loop retries in place and counts failures of any kind. That count restarts on redelivery.
+   * Without a period, the loop retries in place and counts failures of any kind.
    */
   readonly retryPeriodMs?: number;
   /**

@@ -73,13 +73,13 @@ test("parking a suspect finishes before the next suspect runs", async () => {
   const env = setupConsumer();
   await simulateCrashes(env, 3, ["a"]);
   await simulateCrashes(env, 2, ["b"]);
-  env.start({ maxAttempts: 5 });
-  await advanceSeconds(1); // a new worker's first takeovers wait for the parked copies
+  env.start();
+  await advanceSeconds(1); // a new worker first waits for the parked copies
   env.broker.send(["a", "b"], { key: "k" });
   await advanceSeconds(0.9);
   env.expectEffects([]);
   await advanceSeconds(1);
-  env.expectEffects(["a", "b"]);
+  env.expectEffects(["b"]);
 });
 
 test("duplicates are dead-lettered too after a crash in the last try", async () => {
@@ -97,8 +97,9 @@ test("duplicates are dead-lettered too after a crash in the last try", async () 
 test("hung handlers do not prolong the isolation", async () => {
   const env = setupConsumer(({ id }) => id.startsWith("hung") && hang());
   await simulateCrashes(env, 1, ["a", ...numberedIds("hung", 4)]);
-  env.broker.send(["hung", ...numberedIds("hung", 4), "a"]);
   env.start();
+  await advanceSeconds(2); // a new worker first waits for the parked copies
+  env.broker.send(["hung", ...numberedIds("hung", 4), "a"]);
   await advanceSeconds(1);
   env.broker.send(["b"]);
   await advanceSeconds(15);
@@ -159,7 +160,7 @@ test("duplicates share one last try", async () => {
   env.broker.send(["a", "a", "a"]);
   const { stop } = env.start({ handler, retryPeriodMs: 120_000 });
   await advanceSeconds(125);
-  expect(runs).toEqual([expect.closeTo(210_000, -3)]); // a period after the third lease's end
+  expect(runs).toEqual([expect.closeTo(212_000, -3)]); // a period after the third lease's end
   const copies = env.broker.queues.parking;
   await stop();
   for (const copy of copies.splice(0)) {

@@ -89,8 +89,8 @@ describe("a restart during an outage", () => {
     env.broker.push("parking", parked);
     await advanceSeconds(60);
     env.expectEffects(["a"]);
-    // Attempt 2 only recorded the carried completion, because the effect ran once.
-    expect(await resolveSoon(env.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 2 });
+    // The duplicate took no grant, so Warifu accepted the carried completion.
+    expect(await resolveSoon(env.client.lookup("orders", "a"))).toMatchObject({ state: "COMPLETED", attempt: 1 });
   });
 
   test.each([0, 20])("finds the completion behind copies that are not due, for a duplicate after %i s", async (seconds) => {

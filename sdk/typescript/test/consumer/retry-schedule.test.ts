@@ -162,7 +162,7 @@ test.each([
     controller.abort();
     await Promise.all([ended, advanceSeconds(1)]);
   }
-  expect(deploys).toBeGreaterThanOrEqual(720 / lifetime);
+  expect(times.at(-1)).toBeGreaterThanOrEqual(720);
   expect(times.length).toBeLessThanOrEqual(deploys + retriesMax);
   env.expectDeadLetters(handlerFailedReasons(1));
 });
