@@ -49,7 +49,7 @@ export class AttemptProgress implements ProgressKeeper {
   resendReport(save: Save): Promise<void> | undefined {
     const report = this.#swapReport(undefined);
     return report && send(this.job, report, save).catch((error: unknown) => {
-      this.#swapReport(report);
+      if (!this.ended) this.job.unreported ??= report; // a concurrent call may have left a later one
       throw error;
     });
   }

@@ -85,8 +85,8 @@ export interface ConsumerOptions {
    */
   readonly handlerTimeoutMs?: number;
   /**
-   * The interval between checks of an in-doubt event, at most 15 minutes. Default: 1 minute. A parked message resumes
-   * within this time after an operator resolves or retries its event.
+   * The interval between checks of an event that is in doubt or waits for a retry, at most 15 minutes. Default: 1 minute. A
+   * message resumes within this time after an operator resolves or retries its event.
    */
   readonly parkDelayMs?: number;
   /**
