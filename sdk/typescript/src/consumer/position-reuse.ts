@@ -83,13 +83,13 @@ export async function requalify(job: Job, event: WarifuEvent, store: RecordStore
   const unstamped = entryDigest(identity.id, "", message.body);
   const own = identity.content?.digests.find(isEntryDigest) ?? unstamped;
   const record = { ...event, id: reuseRecordId(unstamped.value), digests: [unstamped] };
-  let first: Uint8Array | undefined;
+  let first: Uint8Array = own.value;
   try {
-    first = (await inTime(loop.abort.signal, async (signal) => store?.(record, { body: own.value }, signal)))?.body;
+    first = (await inTime(loop.abort.signal, async (signal) => store?.(record, { body: own.value }, signal)))?.body ?? first;
   } catch (error) {
     if (!isRefused(error)) return { outcome: "UNDECIDED", error };
   }
-  const agrees = first?.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));
+  const agrees = first.length === own.value.length && [hex(own.value), hex(first)].includes(hex(unstamped.value));
   const content = { digests: [agrees ? { ...own, value: first } : own], time: identity.content?.time ?? "" };
   job.identity = { ...identity, id: eventName({ id: identity.id, content }), content };
   return undefined;

@@ -51,15 +51,16 @@ export function sideRow(pool: Pool, { settings, tenant, event }: Omit<RunCall, "
   };
   return {
     update: (change, signal) => {
-      const unchanged = new Error("the side row stays as it is"); // rolls back the lock, which may have inserted the row
+      const state = { unchanged: false };
       const columns = [tenant, consumer, event.id.replaceAll("\0", "\uFFFD"), microseconds(settings.retentionMs)];
       return transaction(signal, async (query, key) => {
         const column = rowReader((await query(sideLock, [key, ...columns])).rows[0]);
         const row = change(decodeAttempts(Number(column("metadata")), String(column("content_type"))));
-        if (row === undefined) throw unchanged;
+        state.unchanged = row === undefined;
+        if (row === undefined) throw new Error("the side row stays as it is"); // rolls back the lock, which may have inserted it
         return query(sidePut, [key, String(row.crashes), encodeAttempts(row)]);
       }).catch((error: unknown) => {
-        if (error !== unchanged) throw error;
+        if (!state.unchanged) throw error;
       });
     },
     delete: (signal) => transaction(signal, (query, key) => query(sideDelete, [key])),

@@ -42,7 +42,7 @@ export interface SentClaim {
   readonly event: WarifuEvent;
   readonly attemptId: string;
   readonly recording: boolean;
-  readonly gated: boolean;
+  readonly gated?: boolean;
 }
 
 function unknownEnum(op: Op, field: string, n: number): Failure {
@@ -83,7 +83,7 @@ export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: numb
     case pb.Decision.IN_PROGRESS:
       return { decision: "IN_PROGRESS", accepted, local, expiresAt, retryAfterMs };
     case pb.Decision.DEFERRED:
-      if (!sent.gated || r.progress === undefined) return invalidResponse("claim", "a deferral needs a gate and progress");
+      if (sent.gated !== true || r.progress === undefined) return invalidResponse("claim", "a deferral needs a gate and progress");
       return withProgress({ decision: "IN_PROGRESS", accepted, local, expiresAt, retryAfterMs }, r.progress);
     case pb.Decision.MISMATCH:
       return { decision: "MISMATCH", accepted, local, expiresAt };

@@ -284,6 +284,19 @@ export function inboxTests(fixture: Fixture): void {
     expect([counts, await fixture.effectsAndRecordCount()]).toEqual([["1"], once]);
   });
 
+  test("defers the consumer loop's duplicates of an event that has failed for good", async () => {
+    const [broker, stop] = [new FakeBroker(), new AbortController()];
+    const handler = withInbox(inbox, fixture.library.db, () => Promise.reject(new Error("bad")));
+    broker.firstCount = 2;
+    broker.send(["e", "e"]);
+    const options = { maxAttempts: 2, retryDelayMs: 10, logger: { warn: ignore } };
+    const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
+    const running = consumer.run(stop.signal);
+    await waitUntil(() => broker.counts.acked === 2).finally(() => stop.abort());
+    await running;
+    expect(consumer.stats()).toMatchObject({ failures: 2, deadLettered: 2 });
+  });
+
   test("a 422 after a caught SQL error is stored without the writes", async () => {
     const backend = transactional<object>({ apply: (e, run, options) => inbox.run(fixture.library.db, e, run, options) });
     const serve = idempotent({ backend, consumer: "api", principal: () => "ada" }, async (request) => {
