@@ -52,13 +52,18 @@ type message struct {
 	consumer.Message
 	event      *event
 	queue      queue
+	sequence   int // the broker assigns it to every message, including a copy
 	deliveries int
+	latest     *delivery
 	holder     *process
 	visibleAt  time.Time
 }
 
-// metadata is what the broker assigns to every message, including a copy.
-type metadata struct{ sequence int }
+// metadata is a delivered message's Raw.
+type metadata struct {
+	sequence int
+	delivery *delivery
+}
 
 func (b *broker) publish(e *event) {
 	b.mu.Lock()
@@ -76,7 +81,7 @@ func (b *broker) publish(e *event) {
 
 func (b *broker) add(m *message) {
 	b.sequence++
-	m.Raw = metadata{b.sequence}
+	m.sequence = b.sequence
 	b.messages = append(b.messages, m)
 	b.notify()
 }
@@ -176,15 +181,14 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 		case hidden > 0:
 			wait, heldElsewhere[m.Key] = min(wait, hidden), m.Key != "" && m.holder != s.worker
 		case m.deliveries == m.event.service.deliveryLimit:
-			s.sim.ledger.note(m.event, "the broker discards message %v at its delivery limit", m.Raw)
+			s.sim.ledger.discarded(m)
 			s.remove(m)
 		default:
 			m.deliveries++
 			m.holder, m.visibleAt = s.worker, time.Now().Add(ackTimeout)
-			s.sim.ledger.record(m.event, fmt.Sprintf("delivery %d of message %v to %s", m.deliveries, m.Raw, s.worker.id), func(h *history) {
-				h.deliveries = max(h.deliveries, m.deliveries)
-			})
-			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.deliveries}, AckTimeout: ackTimeout}
+			m.latest = s.sim.ledger.delivered(m)
+			d := consumer.Delivery{Message: m.Message, Receipt: receipt{s.adapter, m, m.latest}, AckTimeout: ackTimeout}
+			d.Message.Raw = metadata{m.sequence, m.latest}
 			d.Count, d.Limit = m.deliveries, m.event.service.deliveryLimit
 			if d.Message.Headers = maps.Clone(m.Headers); m.queue == source {
 				d.OrderKey = m.Key
@@ -198,7 +202,7 @@ func (s session) take(limit int) (deliveries []consumer.Delivery, wait time.Dura
 type receipt struct {
 	adapter
 	m        *message
-	delivery int
+	delivery *delivery
 }
 
 func (r receipt) KeepAlive(context.Context) error { return r.hide(ackTimeout) }
@@ -207,7 +211,7 @@ func (r receipt) Release(context.Context) error   { return r.hide(0) }
 // hide makes the message invisible for d, unless it has been delivered again since.
 func (r receipt) hide(d time.Duration) error {
 	return r.call(func() {
-		if r.delivery == r.m.deliveries {
+		if r.delivery == r.m.latest {
 			r.m.visibleAt = time.Now().Add(d)
 		}
 		if d == 0 {
@@ -225,6 +229,19 @@ func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 
 // Forward copies the message to the parking queue or to the dead letters.
 func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
+	l := r.sim.ledger
+	l.handOver(r.m.event, headers, r.worker.id+" tries to park an outcome", func(o *handover) { o.tried = l.now() })
+	err := r.forward(to, headers)
+	if err != nil {
+		l.copyFailed(r.delivery)
+	}
+	if errors.Is(err, consumer.ErrTooLarge) {
+		l.handOver(r.m.event, headers, "that copy is too large", func(o *handover) { o.tooLarge = true })
+	}
+	return err
+}
+
+func (r receipt) forward(to consumer.Destination, headers map[string]string) error {
 	copied := &message{Message: r.m.Message, event: r.m.event, queue: parking}
 	copied.Headers = maps.Clone(copied.Headers)
 	maps.DeleteFunc(copied.Headers, func(name, _ string) bool { return consumer.IsCopyHeader(name) })
@@ -252,6 +269,7 @@ func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map
 			r.sim.ledger.parkedInDoubt(copied.event, r.worker.hasLookup())
 		}
 		r.sim.ledger.copied(copied.event, copied.queue, reason)
+		r.sim.ledger.handOver(copied.event, headers, "the copy carries an outcome", func(o *handover) { o.parked = min(o.parked, r.sim.ledger.now()) })
 		r.add(copied)
 	})
 }

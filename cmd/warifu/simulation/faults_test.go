@@ -17,7 +17,7 @@ type faultKind struct {
 var faultKinds = []faultKind{
 	{"crash", func(ctx context.Context, f fault) { f.restart(ctx, f.someWorkers(), true) }},
 	{"drain", func(ctx context.Context, f fault) { f.restart(ctx, f.someWorkers(), false) }},
-	{"pause", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someWorkers(), paused) }},
+	{"pause", pauseWorkers},
 	{"crash", func(ctx context.Context, f fault) { f.restart(ctx, f.someServers(), true) }},
 	{"drain", func(ctx context.Context, f fault) { f.restart(ctx, f.someServers(), false) }},
 	{"pause", func(ctx context.Context, f fault) { f.setCondition(ctx, f.someServers(), paused) }},
@@ -83,6 +83,14 @@ func (f fault) setCondition(ctx context.Context, hosts []*host, conditionOf func
 		defer conditionOf(h).set()()
 	}
 	sleep(ctx, f.duration)
+}
+
+func pauseWorkers(ctx context.Context, f fault) {
+	workers := f.someWorkers()
+	for _, h := range workers {
+		f.ledger.paused(h, f.duration)
+	}
+	f.setCondition(ctx, workers, paused)
 }
 
 // restart crashes the hosts' processes, or drains them with a graceful shutdown, and lets them start again.

@@ -75,6 +75,7 @@ func (h *host) supervise(ctx context.Context, main func(*process) error) {
 		sim.ledger.noteHost(h, "%s starts", p.id)
 		sim.tasks.Go(func() {
 			defer running.crash()
+			defer sim.ledger.returned(running)
 			if err := main(running); err != nil && !running.exited() {
 				sim.ledger.noteHost(h, "%s fails: %v", running.id, err)
 			}
@@ -83,7 +84,7 @@ func (h *host) supervise(ctx context.Context, main func(*process) error) {
 		// At a random nanosecond every other goroutine is blocked, so the disks are at rest.
 		// They are copied before the kill, so that no clean-up reaches them.
 		time.Sleep(1 + h.upTo(time.Microsecond))
-		sim.ledger.exit(p)
+		sim.ledger.processExited(p)
 		sim.check(sim.ledger.judgeShutdown(p))
 		p = h.newProcess(ctx, n, p.diskAfterCrash())
 		sim.check(os.CopyFS(p.dir, os.DirFS(running.dir)))

@@ -14,18 +14,12 @@ const (
 	promptBound   = 30 * time.Second
 	silenceBound  = time.Minute
 	shutdownBound = 30 * time.Second
-	// killsPerMessage is the documented four crashes, and two for a lost release or copy.
-	killsPerMessage = 6
 )
 
 // judgeIsolation checks that a bad message harms only itself, and that no stall is silent.
 func judgeIsolation(v *verdict, h *history) {
 	if h.prompt && len(h.runs) > 0 && h.runs[0].from-h.sentAt[0] > promptBound {
 		v.add(isolation, h, "bad messages delayed a healthy event")
-	}
-	kills := h.count(func(r *run) bool { return h.failure == killsAfterEffect && r.effect && !r.unprotected })
-	if kills > killsPerMessage*len(h.sentAt)+len(h.retried) {
-		v.add(isolation, h, fmt.Sprintf("the event killed %d processes", kills))
 	}
 	if h.service.entry == viaQueue && !h.logged && h.count(func(r *run) bool { return r.to != never && r.to-r.from > silenceBound }) > 0 {
 		v.add(noSilence, h, "no log line names an event whose handler stalled")

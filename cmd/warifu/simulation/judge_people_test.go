@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -73,26 +72,35 @@ func (l *ledger) explainDoubt(h *history, d doubt) (string, intervention) {
 	if i < 0 {
 		return "no grant was traced for a claim in doubt", needless
 	}
-	grant := h.records[i]
-	exit := cmp.Or(l.exits[grant.holder], never)
-	stopped := l.stopped(grant.holder)
+	grant := &h.records[i]
+	if r := h.runOf(grant); r != nil && r.to < min(l.exit(grant.holder), d.at) && r.outcomeUnknown() {
+		return "a handler ended with an unknown outcome", justified
+	}
+	cause, n := l.explainSilence(h, grant, d.at)
+	if n == needless {
+		cause = "in doubt, although " + cause
+	}
+	return cause, n
+}
+
+// explainSilence decides why the store did not know by the given time how a grant had ended.
+func (l *ledger) explainSilence(h *history, grant *recordState, at time.Duration) (string, intervention) {
 	knownSince, bound, what := grant.at, abandonBound, "that its handler never started"
-	r := h.runOf(&grant)
+	r := h.runOf(grant)
 	if r != nil {
-		if r.to < min(exit, d.at) && r.outcomeUnknown() {
-			return "a handler ended with an unknown outcome", justified
-		}
 		knownSince, bound, what = r.to, recoveryBound, "its handler's outcome"
 	}
-	unused := r == nil || r.to < d.at && !r.effect
+	unused := r == nil || r.to < at && !r.effect
 	switch {
 	case h.style.ownID && unused && l.disturbed(grant.holder.host, span{knownSince - abandonBound, knownSince + abandonBound}):
 		return "a fault hid a grant or lost a release, and the caller had supplied the attempt ID", justified
-	case l.hasCalmPeriod(bound, grant.holder.host, span{knownSince, min(d.at, stopped)}):
-		return "in doubt, although a running worker knew " + what, needless
-	case r != nil && l.onlyDowntime(r, d.at):
-		return "in doubt only because of Warifu's downtime", needless
-	case exit <= d.at:
+	case l.hasCalmPeriod(bound, grant.holder.host, span{knownSince, min(at, l.stopped(grant.holder))}):
+		return "a running worker knew " + what, needless
+	case r != nil && l.onlyDowntime(r, at):
+		return "only Warifu's downtime kept the run from being completed", needless
+	case r != nil && l.mustHandOver(r, at):
+		return l.explainHandover(r, at)
+	case l.exit(grant.holder) <= at:
 		return "a worker died while it held a grant", justified
 	}
 	return "", notYet
@@ -117,13 +125,16 @@ func (r *run) outcomeUnknown() bool {
 func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, intervention) {
 	// A copy of a large message has no space for its reason header.
 	is := func(r consumer.Reason) bool { return d.reason == r || d.reason == "" && h.large }
-	failing := h.failingFor(d.at) >= h.service.retryPeriod-time.Second
+	failures, failing := h.failuresBefore(d.at)
+	crashed := is(consumer.ReasonCrashed) && h.crashedOut(d.at)
 	switch {
-	case is(consumer.ReasonCrashed) && h.failure == killsAfterEffect:
+	case crashed && h.failure == killsAfterEffect:
 		return "the message kills its worker", justified
-	case d.inReplay && is(consumer.ReasonHandlerFailed):
+	case crashed:
+		return "four grants in a row ended without a chance to report", justified
+	case is(consumer.ReasonHandlerFailed) && failures > 0 && d.inReplay:
 		return "a replay reported a failure to the person who ran it", justified
-	case failing && (is(consumer.ReasonHandlerFailed) || is(consumer.ReasonCrashed)):
+	case is(consumer.ReasonHandlerFailed) && failures >= maxAttempts && failing >= h.service.retryPeriod-time.Second:
 		return "the message failed for the whole retry period", justified
 	case is(consumer.ReasonTooOld) && d.age >= h.service.retention()-clockTolerance:
 		return "the message is older than the retention", justified
@@ -131,24 +142,24 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 		return "the store's clock was wrong", justified
 	case h.large && h.service.brokerIDs && h.mustBeParked(d.at):
 		return "the message is too large to copy", justified
-	case h.failures == alwaysFails:
-		return "a bad message was dead-lettered before its retry period ended", needless
 	}
-	return "a healthy event was dead-lettered as " + string(d.reason), needless
+	return fmt.Sprintf("dead-lettered as %q at %s, after %d failures", d.reason, d.at.Round(time.Millisecond), failures), needless
 }
 
-// failingFor returns the time from the first run that did not succeed to the latest one.
-func (h *history) failingFor(at time.Duration) time.Duration {
+// failuresBefore counts the runs that failed or timed out, and returns the time from the first to the latest.
+func (h *history) failuresBefore(at time.Duration) (n int, during time.Duration) {
 	failures := span{never, 0}
 	for _, r := range h.runs {
-		if r.outcome != succeeded && r.from <= at {
+		if (r.outcome == failed || r.timedOut) && r.from <= at {
+			n++
 			failures = span{min(failures.from, r.from), max(failures.to, min(r.to, at))}
 		}
 	}
-	return failures.to - failures.from
+	return n, failures.to - failures.from
 }
 
 // mustBeParked reports whether the message had to be copied to another queue to wait for its retry.
 func (h *history) mustBeParked(at time.Duration) bool {
-	return h.deliveries >= h.service.deliveryLimit || slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
+	return slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.count == h.service.deliveryLimit }) ||
+		slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
 }

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -99,12 +98,6 @@ func (l *ledger) refusals(s span) []span {
 		all = append(all, span{step.from, step.to + clockSuspicion})
 	}
 	return slices.DeleteFunc(all, func(o span) bool { return !o.overlaps(s) })
-}
-
-// stopped is when a process can no longer be relied on. One that drains cancels its handlers in the
-// end, and has little time to complete.
-func (l *ledger) stopped(p *process) time.Duration {
-	return min(cmp.Or(l.exits[p], never), cmp.Or(l.drains[p], never)+recoveryBound)
 }
 
 // outlived reports whether the event is older than its retention at the given true time.

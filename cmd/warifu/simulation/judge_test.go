@@ -41,6 +41,8 @@ const (
 	available  rule = "protection lost without an outage"
 	unattended rule = "a person was needed"
 	reported   rule = "a run was not reported correctly"
+	scheduled  rule = "an event ran outside its schedule"
+	noClutter  rule = "a needless record"
 )
 
 type counts map[string]int
@@ -66,6 +68,7 @@ func (l *ledger) judge() verdict {
 		l.judgeProtection(&v, h)
 		l.judgePeople(&v, h)
 		l.judgeReports(&v, h)
+		l.judgeProgress(&v, h)
 		judgeFences(&v, h)
 		judgeIsolation(&v, h)
 		for _, k := range h.lookups {
@@ -74,6 +77,7 @@ func (l *ledger) judge() verdict {
 		v.counts.addRuns(h)
 	}
 	l.judgeKeyOrder(&v)
+	l.judgeBookkeeping(&v)
 	return v
 }
 
@@ -157,13 +161,15 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 
 // explainTakeover decides whether a run may have lost its grant at the given time.
 func (l *ledger) explainTakeover(r *run, at time.Duration) (cause string, allowed bool) {
-	stopped := l.stopped(r.process)
 	switch {
 	case r.outcome == failed && r.to <= at:
 		return "the handler failed after its effect", true
-	case r.outcome == succeeded && l.hasCalmPeriod(recoveryBound, r.process.host, span{r.to, min(at, stopped)}):
+	case r.outcome == succeeded && l.couldComplete(r, at):
 		return "the first run finished, and its worker had time to complete it", false
-	case stopped <= at && (r.outcome != interrupted || stopped <= r.to):
+	case r.outcome == succeeded && l.mustHandOver(r, at):
+		cause, n := l.explainHandover(r, at)
+		return cause, n != needless
+	case l.endedByStop(r, at):
 		return "the worker stopped before the completion", true
 	case l.onlyDowntime(r, at):
 		return "the first run finished, and only Warifu's downtime kept it from being completed", false
@@ -231,7 +237,7 @@ func (l *ledger) judgeEnd(v *verdict, h *history) {
 	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):
 		v.add(progress, h, "the event is unfinished long after the last fault")
 	case len(h.effects()) == 0 && len(h.deadLetters) == 0:
-		v.add(noLoss, h, "the event left the broker without an effect or a dead letter")
+		l.judgeLoss(v, h)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-	"uuid"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -33,11 +32,15 @@ type ledger struct {
 	wrongClocks []span
 	clockSteps  []span // wrong clocks, and hosts that wake from sleep
 	storeFull   []span
+	runsOn      map[*process][]*run
+	pauses      map[*host][]span
 	processes   map[string]*process
 	policies    map[*service][]*policySpan
 	starts      map[*process]time.Duration // of workers
 	drains      map[*process]time.Duration
 	exits       map[*process]time.Duration
+	graceful    map[*process]bool // it ended by itself, and was not killed
+	bookkeeping []string          // the IDs of the records that the consumer loop made for itself
 	lines       []line
 }
 
@@ -82,11 +85,13 @@ type history struct {
 	leaseEnds          map[int64]time.Time     // by fencing token, on the store's clock
 	leaseExpiries      map[int64]time.Duration // the same in ledger time
 	deadLetters        []deadLetter
-	deliveries         int           // the most that one of its messages has had
-	leftOrder          time.Duration // when it was first dead-lettered, or parked because it had to be
-	findings           []string      // the attempt IDs that the server's problem reports name
-	replayed           bool          // a wrong ID source made it a dead letter
-	logged             bool          // a worker's log names the event
+	deliveries         []*delivery
+	runFrom            map[string]*delivery // by attempt ID
+	handovers          map[string]*handover // likewise
+	leftOrder          time.Duration        // when it was first dead-lettered, or parked because it had to be
+	findings           []string             // the attempt IDs that the server's problem reports name
+	replayed           bool                 // a wrong ID source made it a dead letter
+	logged             bool                 // a worker's log names the event
 }
 
 type outcome string
@@ -108,23 +113,14 @@ type run struct {
 	observed    bool          // its worker runs every handler, and only reports to Warifu
 	attempt     string        // empty behind the proxy
 	cancelled   bool          // its context ended before it did
+	unavailable bool          // it reported an outage of its database
+	timedOut    bool          // the handler timeout was the cause
 	leaseLost   time.Duration // when its client reported that, or 0
 	// fence is 0 for an unprotected run, unless the store had granted it and the response was lost.
 	fence                   int64
 	reconciled              time.Duration // when its worker reported an unprotected run
 	started, reconciledTime time.Time     // in true time
 	visible                 time.Time     // when lookups start to find the effect, in true time
-}
-
-// recordState is a state of the event's record, and when the store first showed it.
-type recordState struct {
-	at      time.Duration
-	fence   int64
-	state   claim.State
-	attempt string
-	holder  *process
-	first   bool // the record's first attempt
-	hold    bool // an expired lease puts it in doubt
 }
 
 // doubt is a claim in doubt that the operator has acted on. Its lease expired under a policy that
@@ -145,10 +141,14 @@ func newLedger(p *plan, trueTime func() time.Time) *ledger {
 	l := &ledger{
 		start: time.Now(), trueTime: trueTime, byName: map[string]*history{}, byKey: map[recordKey]*history{},
 		policies: map[*service][]*policySpan{}, drains: map[*process]time.Duration{}, exits: map[*process]time.Duration{},
-		processes: map[string]*process{}, starts: map[*process]time.Duration{},
+		processes: map[string]*process{}, starts: map[*process]time.Duration{}, graceful: map[*process]bool{},
+		pauses: map[*host][]span{}, runsOn: map[*process][]*run{},
 	}
 	for _, e := range p.events {
-		l.byName[e.name] = &history{event: e, leaseEnds: map[int64]time.Time{}, leaseExpiries: map[int64]time.Duration{}, leftOrder: never}
+		l.byName[e.name] = &history{
+			event: e, leaseEnds: map[int64]time.Time{}, leaseExpiries: map[int64]time.Duration{}, leftOrder: never,
+			runFrom: map[string]*delivery{}, handovers: map[string]*handover{},
+		}
 		l.histories = append(l.histories, l.byName[e.name])
 	}
 	return l
@@ -227,6 +227,7 @@ func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *ru
 		r.unprotected = fence == 0 && !r.observed
 		r.started, r.reconciled = l.trueTime(), never
 		earlier, h.runs = len(h.runs), append(h.runs, r)
+		l.runsOn[p] = append(l.runsOn[p], r)
 	})
 	return r, earlier
 }
@@ -241,7 +242,8 @@ func (l *ledger) end(r *run, o outcome) {
 
 func (l *ledger) cancelled(r *run, cause error) {
 	l.record(r.history.event, fmt.Sprintf("the handler on %s is cancelled: %v", r.process.id, cause), func(*history) {
-		if r.cancelled = true; errors.Is(cause, warifu.ErrLeaseLost) {
+		r.cancelled, r.timedOut = true, errors.Is(cause, consumer.ErrHandlerTimeout)
+		if errors.Is(cause, warifu.ErrLeaseLost) {
 			r.leaseLost = l.now()
 		}
 	})
@@ -254,28 +256,6 @@ func (l *ledger) hasEffect(key recordKey) (has bool) {
 
 func (h *history) effects() []*run {
 	return slices.DeleteFunc(slices.Clone(h.runs), func(r *run) bool { return !r.effect })
-}
-
-// stored records a state of a record that the store returned.
-func (l *ledger) stored(rec *claim.Record) {
-	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
-		fence := int64(rec.Fence)
-		if end := rec.LeaseUntil.Std(); end.After(h.leaseEnds[fence]) {
-			h.leaseEnds[fence], h.leaseExpiries[fence] = end, l.now()+end.Sub(l.trueTime())
-		}
-		if !slices.ContainsFunc(h.records, func(s recordState) bool { return s.fence == fence && s.state == rec.State }) {
-			next := recordState{at: l.now(), fence: fence, state: rec.State, attempt: uuid.UUID(rec.AttemptID).String(), first: rec.Attempt == 1, hold: rec.Policy.Hold}
-			for _, e := range rec.Timeline(rec.GrantedAt).Entries {
-				if e.Verb == claim.NoSwap && e.Fence == rec.Fence {
-					next.holder = l.processes[e.Caller.Worker]
-				} else if e.Verb == claim.ResolveRetry && slices.Contains(h.retryAsked, int64(e.Fence)) {
-					h.retried = append(h.retried, int64(e.Fence))
-				}
-			}
-			h.records = append(h.records, next)
-			l.addLine(line{event: h.event, text: fmt.Sprintf("the record is %s with token %d", rec.State, fence)})
-		}
-	})
 }
 
 // reconciled finds the run of a journal entry. The proxy passes no attempt ID on, so its runs match by time.
@@ -384,6 +364,10 @@ func (l *ledger) storeFilled(d time.Duration) {
 	l.locked(func() { l.storeFull = append(l.storeFull, span{l.now(), l.now() + d}) })
 }
 
+func (l *ledger) paused(h *host, d time.Duration) {
+	l.locked(func() { l.pauses[h] = append(l.pauses[h], span{l.now(), l.now() + d}) })
+}
+
 func (l *ledger) workerStarted(p *process) {
 	l.locked(func() {
 		l.processes[p.id] = p
@@ -393,7 +377,16 @@ func (l *ledger) workerStarted(p *process) {
 
 func (l *ledger) drain(p *process) { l.locked(func() { l.drains[p] = cmp.Or(l.drains[p], l.now()) }) }
 
-func (l *ledger) exit(p *process) {
+// returned records that the process has shut down, unless it was killed first.
+func (l *ledger) returned(p *process) {
+	select {
+	case <-p.crashed:
+	default:
+		l.locked(func() { l.graceful[p] = !p.exited() })
+	}
+}
+
+func (l *ledger) processExited(p *process) {
 	l.noteHost(p.host, "%s exits", p.id)
 	l.locked(func() { l.exits[p] = l.now() })
 }

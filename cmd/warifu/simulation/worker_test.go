@@ -52,6 +52,7 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 		HandlerTimeout: p.service.handlerTimeout,
 		Handler: consumer.Service(client, func(ctx context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			e := p.sim.ledger.event(strings.TrimSpace(string(m.Body)))
+			p.sim.ledger.handling(e, g.AttemptID, m.Raw.(metadata).delivery)
 			acted, err := p.handle(ctx, e, g.Fence, g.AttemptID)
 			if errors.Is(err, errDatabase) && p.service.marksUnavailable {
 				err = consumer.Unavailable(err)
@@ -118,6 +119,7 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	}
 	if p.service.entry == viaQueue && p.sim.databaseDown.active() {
 		result = failed
+		ledger.locked(func() { r.unavailable = p.service.marksUnavailable })
 		return false, errDatabase
 	}
 	if fails && e.failure == hangs {

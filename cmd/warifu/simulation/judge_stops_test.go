@@ -1,0 +1,117 @@
+package simulation
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// This file decides what the end of a worker excuses. A queue worker that shuts down parks each outcome that
+// Warifu has not confirmed, so its stop excuses less than a crash.
+
+const (
+	// completeBound is how long a completion may take without any fault.
+	completeBound = 2 * time.Second
+	// faultMemory is how long a past fault may still cost a call, as through a silent connection.
+	faultMemory = 3 * time.Minute
+	// cancelGrace is how long a stopping loop waits for a handler that it has cancelled.
+	cancelGrace = 3 * time.Second
+	// copyBound is the longest wait before a try to publish a copy, with some slack.
+	copyBound = 7 * time.Second
+	// parkDelay is the consumer loop's default.
+	parkDelay = time.Minute
+)
+
+func (l *ledger) exit(p *process) time.Duration { return cmp.Or(l.exits[p], never) }
+
+func (l *ledger) drainStart(p *process) time.Duration { return cmp.Or(l.drains[p], never) }
+
+// stopped is when a process can no longer be relied on. One that drains cancels its handlers in the
+// end, and has little time to complete.
+func (l *ledger) stopped(p *process) time.Duration {
+	return min(l.exit(p), l.drainStart(p)+recoveryBound)
+}
+
+// couldComplete reports whether the worker had time to store a run's completion before the given time.
+func (l *ledger) couldComplete(r *run, before time.Duration) bool {
+	left := span{r.to, min(before, l.stopped(r.process))}
+	undisturbed := !r.history.large && !l.disturbed(r.process.host, span{r.from - faultMemory, r.to + completeBound})
+	return l.hasCalmPeriod(recoveryBound, r.process.host, left) || undisturbed && left.to-left.from >= completeBound
+}
+
+// endedByStop reports whether the end of its worker cost the run its completion by the given time.
+func (l *ledger) endedByStop(r *run, at time.Duration) bool {
+	stopped := l.stopped(r.process)
+	if r.history.service.entry == viaQueue {
+		stopped = min(l.exit(r.process), l.drainStart(r.process)+drainTimeout)
+	}
+	return stopped <= at && (r.outcome != interrupted || stopped <= r.to)
+}
+
+// mustHandOver reports whether the run's worker had shut down by the given time, and had to park the outcome if
+// Warifu lacked it. A dead letter is never parked. A failure is not worth the place of an ordered message.
+func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
+	p, from := r.process, r.source().queue
+	parkable := from == parking || from == source && (r.outcome == succeeded || r.history.key == "")
+	drain := span{l.drainStart(p), l.exit(p)}
+	return parkable && !r.unprotected && l.graceful[p] && drain.to <= at && r.to < min(drain.to, drain.from+drainTimeout+cancelGrace) &&
+		!slices.ContainsFunc(l.pauses[p.host], drain.overlaps)
+}
+
+// explainHandover decides why the store lacked a run's outcome at the given time, although its worker had to park it.
+func (l *ledger) explainHandover(r *run, at time.Duration) (string, intervention) {
+	h := r.history
+	o := cmp.Or(h.handovers[r.attempt], &handover{parked: never})
+	switch {
+	case o.parked != never:
+	case o.tooLarge:
+		return "a stopping worker's outcome did not fit in a copy", justified
+	case o.tried >= l.exit(r.process)-copyBound:
+		return "a stopping worker reached neither Warifu nor its broker", justified
+	default:
+		return "the worker shut down, and did not park the outcome", needless
+	}
+	bound := recoveryBound
+	if r.outcome != succeeded { // a copy that waits for a retry is not due at once
+		bound += parkDelay
+	}
+	read := false
+	for _, d := range h.deliveries {
+		if d.carries != r.attempt || d.at >= at {
+			continue
+		}
+		read = true
+		if l.hasCalmPeriod(bound, d.process.host, span{d.at, min(at, l.stopped(d.process), h.nextDelivery(d))}) {
+			return "a worker had the parked outcome, and time to record it", needless
+		}
+		if r.outcome == succeeded && h.count(func(again *run) bool { return again.process == d.process && again.from > d.at && again.granted() == at }) > 0 {
+			return "the worker that ran the event again had the parked completion", needless
+		}
+	}
+	if !read && r.outcome == succeeded && h.count(func(again *run) bool { return again.granted() == at && at > o.parked+completeBound }) > 0 {
+		return "no worker read the parked completion before the event ran again", needless
+	}
+	return "the worker that had the parked outcome could not record it in time", notYet
+}
+
+// nextDelivery returns when another delivery took over the outcome that d carries.
+func (h *history) nextDelivery(d *delivery) time.Duration {
+	if i := slices.IndexFunc(h.deliveries, func(next *delivery) bool { return next.at > d.at && next.carries == d.carries }); i >= 0 {
+		return h.deliveries[i].at
+	}
+	return never
+}
+
+// judgeLoss allows an event without an effect or a dead letter only if the broker dropped its message at the
+// delivery limit, and the workers of both last deliveries were killed before they could park it.
+func (l *ledger) judgeLoss(v *verdict, h *history) {
+	killed := func(d *delivery) bool {
+		exit := l.exit(d.process)
+		return exit != never && !l.graceful[d.process] && (exit < d.at+copyBound || d.copyError)
+	}
+	if slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.discarded && killed(d) && killed(d.previous) }) {
+		v.counts[personPrefix+"workers were killed on both of the message's last deliveries"]++
+		return
+	}
+	v.add(noLoss, h, "the event left the broker without an effect or a dead letter")
+}
