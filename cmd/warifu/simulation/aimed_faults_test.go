@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -11,10 +12,12 @@ import (
 
 // A fault at a random time rarely hits a step that takes a millisecond. The faults in this file wait
 // for such a step: the copy of a message to another queue, a worker's drain (its graceful shutdown),
-// or a disk write. beginFault and set each return the function that ends their effect.
+// the report of a handler's outcome, or a disk write. beginFault and set each return the function that ends their effect.
 
 const (
-	aimedFaults = 6
+	aimedFaults = 10
+	// outcomeWait is how long a fault waits for a handler to end.
+	outcomeWait = 5 * time.Minute
 	// drainTimeout is the consumer loop's default.
 	drainTimeout = 25 * time.Second
 )
@@ -23,6 +26,8 @@ var aimedKinds = []faultKind{
 	{"trap at a copy", trapCopies},
 	{"outage during a drain", breakDrain},
 	{"crash in a disk write", crashInWrite},
+	{"outage at a success", func(ctx context.Context, f fault) { cutAtOutcome(ctx, f, succeeded) }},
+	{"outage at a failure", func(ctx context.Context, f fault) { cutAtOutcome(ctx, f, failed) }},
 }
 
 // addAimedFaults has its own generator, so that a new kind leaves the rest of each plan unchanged.
@@ -82,6 +87,33 @@ func breakDrain(ctx context.Context, f fault) {
 	}()
 	f.restart(ctx, workers, false)
 	<-done
+}
+
+// cutAtOutcome cuts off the next worker whose handler ends with that outcome, before it can send its completion,
+// release or save. Half of the time, the worker is also told to stop.
+func cutAtOutcome(ctx context.Context, f fault, o outcome) {
+	var worker *host
+	select {
+	case worker = <-f.outcomeTraps[o]:
+	case <-time.After(outcomeWait):
+		return
+	}
+	workers := []*host{worker}
+	var restart sync.WaitGroup
+	defer restart.Wait()
+	if f.chance(0.5) {
+		restart.Go(func() { f.restart(ctx, workers, false) })
+	}
+	f.setCondition(ctx, workers, pick(f.random, partitioned, partitioned, lossy))
+}
+
+// trapOutcome gives a waiting cutAtOutcome time to begin.
+func (p *process) trapOutcome(o outcome) {
+	select {
+	case p.sim.outcomeTraps[o] <- p.host:
+		time.Sleep(time.Microsecond)
+	default:
+	}
 }
 
 // crashInWrite cuts the embedded store's power between two steps of one of its next writes.

@@ -61,6 +61,20 @@ func (p *plan) addBadMessages(at time.Duration) {
 	}
 }
 
+// addDuplicatedBadMessages adds events whose every run has an effect and then fails or kills the worker. Their
+// duplicates arrive throughout the retry period and after it, and must share one schedule and one last try.
+func (p *plan) addDuplicatedBadMessages() {
+	for _, how := range []failure{failsAfterEffect, panicsAfterEffect, pick(p.random, failsAfterEffect, killsAfterEffect)} {
+		at := prologue + p.upTo(faultPeriod/2)
+		p.addFailing(at, 1, how, alwaysFails, "")
+		e := p.events[len(p.events)-1]
+		e.work = e.between(time.Millisecond, 20*time.Second)
+		for range 4 {
+			e.resend(at + time.Second + e.between(time.Second, 2*retryPeriodShort))
+		}
+	}
+}
+
 // failDatabase takes down the handlers' own database, which does not affect Warifu.
 func failDatabase(ctx context.Context, f fault) {
 	defer f.ledger.beginFault(f.kind.name, nil, harmless)()

@@ -140,7 +140,7 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 		return "the message is older than the retention", justified
 	case is(consumer.ReasonTooOld) && l.believedWrongClock(span{h.sentAt[0], d.at}):
 		return "the store's clock was wrong", justified
-	case h.large && h.service.brokerIDs && h.mustBeParked(d.at):
+	case h.large && h.neededHeaders(d.at):
 		return "the message is too large to copy", justified
 	}
 	return fmt.Sprintf("dead-lettered as %q at %s, after %d failures", d.reason, d.at.Round(time.Millisecond), failures), needless
@@ -158,8 +158,9 @@ func (h *history) failuresBefore(at time.Duration) (n int, during time.Duration)
 	return n, failures.to - failures.from
 }
 
-// mustBeParked reports whether the message had to be copied to another queue to wait for its retry.
-func (h *history) mustBeParked(at time.Duration) bool {
-	return slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.count == h.service.deliveryLimit }) ||
-		slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
+// neededHeaders reports whether the message had to be parked, and could not do without the loop's headers. They
+// mark the copy of a last delivery as unread, and they keep an ID that the broker has assigned.
+func (h *history) neededHeaders(at time.Duration) bool {
+	return slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.count == h.service.deliveryLimit && d.at <= at }) ||
+		h.service.brokerIDs && slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
 }

@@ -45,7 +45,8 @@ func (l *ledger) judgeCrashCounts(v *verdict, h *history, grants []*grant) {
 		switch before := grants[i]; {
 		case before.silent():
 			crashes++
-			if cause, n := l.explainSilence(h, &before.recordState, g.at); n == needless && !g.first {
+			finished := before.run != nil && before.run.outcome == succeeded // judgeRepeats covers that
+			if cause, n := l.explainSilence(h, &before.recordState, g.at); n == needless && !g.first && !finished {
 				v.add(reported, h, fmt.Sprintf("token %d looked like a crash, although %s", before.fence, cause))
 			}
 		case before.reportedAt != never:

@@ -45,11 +45,13 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 			h.records = []recordState{{at: firstClaim, first: true}}
 		}
 	}
-	// The handler fails twice, d apart, and the message then becomes a dead letter.
-	failsFor := func(d time.Duration) change {
+	// The handler fails n times within d, and the message then becomes a dead letter.
+	fails := func(n int, d time.Duration) change {
 		return func(_ *ledger, h *history) {
-			for i, r := range h.runs {
-				r.span, r.outcome, r.effect = span{time.Duration(i) * d, time.Duration(i) * d}, failed, false
+			h.runs = nil
+			for i := range n {
+				at := d * time.Duration(i) / time.Duration(n-1)
+				h.runs = append(h.runs, &run{span: span{at, at}, history: h, process: &process{}, outcome: failed})
 			}
 			h.deadLetters = []deadLetter{{at: d, reason: consumer.ReasonHandlerFailed}}
 		}
@@ -123,6 +125,8 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 		"repeat without a cause":                         {noRepeat, nil},
 		"handler failure":                                {"", []change{firstRunEnds(failed)}},
 		"crash before the completion":                    {"", []change{firstWorkerExits(111 * s)}},
+		"crash after time to complete":                   {noRepeat, []change{firstWorkerExits(115 * s)}},
+		"crash after a broken connection":                {"", []change{firstWorkerExits(115 * s), fault(109*s, 109*s, servers, survivable)}},
 		"crash long after the run":                       {noRepeat, []change{firstWorkerExits(190 * s)}},
 		"outage until the takeover":                      {"", []change{fault(105*s, 195*s, servers, outage)}},
 		"downtime until the takeover":                    {noRepeat, []change{downtime(105*s, 195*s)}},
@@ -150,8 +154,9 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 		"no effect":                                      {noLoss, []change{func(_ *ledger, h *history) { h.runs = nil }}},
 		"still queued":                                   {progress, []change{func(_ *ledger, h *history) { h.runs, h.unsettled = nil, 1 }}},
 		"healthy but dead-lettered":                      {unattended, []change{deadLettered(consumer.ReasonHandlerFailed)}},
-		"dead letter after the retry period":             {"", []change{failsFor(time.Hour)}},
-		"dead letter within the retry period":            {unattended, []change{failsFor(59 * time.Minute)}},
+		"dead letter after the retry period":             {"", []change{fails(maxAttempts, time.Hour)}},
+		"dead letter after too few failures":             {unattended, []change{fails(maxAttempts-1, time.Hour)}},
+		"dead letter within the retry period":            {unattended, []change{fails(maxAttempts, 59*time.Minute)}},
 		"crash dead letter without a crash":              {unattended, []change{deadLettered(consumer.ReasonCrashed)}},
 		"doubt after a success":                          {unattended, []change{inDoubt}},
 		"doubt after a failure":                          {"", []change{inDoubt, firstRunEnds(failed)}},
@@ -214,10 +219,15 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 			for _, apply := range c.changes {
 				apply(l, h)
 			}
-			got := l.judge().violations
-			if (c.want == "") != (len(got) == 0) || slices.ContainsFunc(got, func(v violation) bool { return v.rule != c.want }) {
-				t.Errorf("violations = %v, want only the rule %q (empty: none)", got, c.want)
-			}
+			wantViolation(t, l, c.want)
 		})
+	}
+}
+
+func wantViolation(t *testing.T, l *ledger, want rule) {
+	t.Helper()
+	got := l.judge().violations
+	if (want == "") != (len(got) == 0) || slices.ContainsFunc(got, func(v violation) bool { return v.rule != want }) {
+		t.Errorf("violations = %v, want only the rule %q (empty: none)", got, want)
 	}
 }

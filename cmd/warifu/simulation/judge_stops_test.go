@@ -51,11 +51,19 @@ func (l *ledger) endedByStop(r *run, at time.Duration) bool {
 // mustHandOver reports whether the run's worker had shut down by the given time, and had to park the outcome if
 // Warifu lacked it. A dead letter is never parked. A failure is not worth the place of an ordered message.
 func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
-	p, from := r.process, r.source().queue
-	parkable := from == parking || from == source && (r.outcome == succeeded || r.history.key == "")
+	h, p, from := r.history, r.process, r.source().queue
 	drain := span{l.drainStart(p), l.exit(p)}
-	return parkable && !r.unprotected && l.graceful[p] && drain.to <= at && r.to < min(drain.to, drain.from+drainTimeout+cancelGrace) &&
-		!slices.ContainsFunc(l.pauses[p.host], drain.overlaps)
+	switch {
+	case !l.graceful[p], drain.to > at, slices.ContainsFunc(l.pauses[p.host], drain.overlaps):
+		return false
+	case r.unprotected, r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace): // the latter was abandoned
+		return false
+	case r.outcome == succeeded:
+		return from == source || from == parking
+	case slices.ContainsFunc(h.deadLetters, func(d deadLetter) bool { return r.to <= d.at && d.at <= drain.to }):
+		return false
+	}
+	return from == source && h.key == "" || from == parking
 }
 
 // explainHandover decides why the store lacked a run's outcome at the given time, although its worker had to park it.

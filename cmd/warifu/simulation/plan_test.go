@@ -131,6 +131,7 @@ func newPlan(seed uint64) *plan {
 	for i := range incidents {
 		p.addIncident(prologue+time.Duration(i)*slot+p.upTo(slot), kinds)
 	}
+	p.addDuplicatedBadMessages()
 	p.addAimedFaults(newRandom(^seed))
 	return p
 }

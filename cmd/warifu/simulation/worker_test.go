@@ -100,7 +100,10 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	ledger := p.sim.ledger
 	r, earlier := ledger.begin(e, p, fence, attempt)
 	result := interrupted
-	defer func() { ledger.end(r, result) }()
+	defer func() {
+		ledger.end(r, result)
+		p.trapOutcome(result)
+	}()
 	given := ctx
 	defer context.AfterFunc(given, func() {
 		if !p.exited() {

@@ -44,6 +44,27 @@ var mutants = []mutant{
 
 	{"downtime-counts-against-leases", "internal/uptime/store.go", "r.LeaseUntil); left > 0 {", "r.LeaseUntil); left > Grace {"},
 
+	// The gate.
+	{"due-time-ignored", "storage/claim/progress.go", " || s.DueIn > 0", ""},
+	{"give-up-ignored", "storage/claim/progress.go", " || s.GivenUp {", " {"},
+	{"crashes-not-counted", "storage/claim/progress.go", "p := rec.ProgressAt(now)", "p := DecodeProgress(rec.Progress)"},
+	{
+		"deferral-writes", "storage/claim/progress.go", "return finalStep(Answer{Decision: Deferred,",
+		"if rec.State == InProgress {\nswap := NewSwap(SaveProgress, rec, nil)\nswap.Release = true\nreturn Step{Swap: swap}\n}\nreturn finalStep(Answer{Decision: Deferred,",
+	},
+	{"last-try-at-once", "sdk/go/internal/delivery/crash.go", "&& untilLastTry > 0:", "&& false:"},
+
+	// The save.
+	{"save-not-sent", "sdk/go/consumer_hooks.go", "err := c.save(ctx, g, &f)", "var err *Error\nif f.Release {\nerr = c.save(ctx, g, &f)\n}"},
+	{"save-not-resent", "sdk/go/consumer_hooks.go", "c.releases.enqueue(&pendingCompletion{grant: *g, failure: &f})\n\treturn err", "return nil"},
+	{"save-not-carried", "sdk/go/consumer/forward.go", " + j.unreported.encode()", ""},
+	{"save-keeps-crashes", "storage/claim/progress.go", "Progress{Reported: rec.Attempt, At: now,", "Progress{Crashes: DecodeProgress(rec.Progress).Crashes, Reported: rec.Attempt, At: now,"},
+	{"save-does-not-release", "storage/claim/progress.go", "s.Release && rec.State != Released", "false"},
+	{"schedule-not-shared", "sdk/go/internal/delivery/deferred.go", "s := m.in.Schedule", "s := m.Schedule"},
+
+	// A stop.
+	{"completion-not-parked", "sdk/go/internal/delivery/give_up.go", "case m.in.Finished && m.copyable:", "case false:"},
+
 	// Renames.
 	{"alias-not-stored", "server/admin/aliases.go", ", registry.Put(alias)", ""},
 	{
