@@ -17,8 +17,10 @@ const (
 
 func (m *machine) afterCrashes() {
 	m.crashes = m.in.Crashes
-	// A copy can outlast its record's count, as after a clock jump, and one from release 0.2.0 has no count.
-	lastTryCrashed := m.crashes > parkAtCrashes || m.lastTry && m.crashes < parkAtCrashes
+	// A copy can outlast its record, as after a clock jump. Every grant of the new record has then crashed. The record
+	// of a copy from release 0.2.0 has no count. Otherwise a lower count means that a failure has reset it.
+	countLost := m.crashes < parkAtCrashes && (m.in.Attempt == m.crashes || !m.Schedule.OnRecord)
+	lastTryCrashed := m.crashes > parkAtCrashes || m.lastTry && countLost
 	// Healthy events look like the cause while something else keeps killing the worker, so the last try comes late.
 	untilLastTry := m.policy.RetryPeriod - m.in.Age
 
