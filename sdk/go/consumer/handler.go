@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,6 +105,11 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if err := a.checkReuse(ctx, e, h.exists); err != nil {
 		return Attempt{Err: err}
 	}
+	if m.needsRecord { // a claim would create the record, and a redelivery would then pass this check
+		if found, err := h.hasRecord(ctx, &e); !found {
+			return Attempt{Err: cmp.Or(err, errIdentityLost)}
+		}
+	}
 	gate, carried := a.gate(), a.carried(&e)
 	if carried != nil {
 		if err := h.sendCarried(ctx, &e, carried); err != nil {
@@ -164,10 +170,7 @@ type grantedRun struct {
 
 func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant, run *grantedRun) (warifu.Completion, error) {
 	if m.needsRecord && g.Attempt == 1 && !g.Unprotected {
-		// This message was parked or dead-lettered, so its event should have a record, yet the
-		// server sees a new event. The message may have lost its original event ID, so do not
-		// run it. The error must not be Retryable: that would release the claim, and a
-		// redelivery would pass this check as attempt 2.
+		// The record has expired since it was found. The error must not be Retryable, or a redelivery would be granted at once.
 		return warifu.Completion{}, errIdentityLost
 	}
 	if done, ok := h.earlierCompletion(a, e, g); ok {

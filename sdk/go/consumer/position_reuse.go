@@ -191,12 +191,18 @@ func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(co
 func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
 	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
 	a.update(func() { a.anySchemeMatches = policy.AcceptNoCommonScheme })
+	found, err := h.hasRecord(ctx, &e)
+	if err != nil && policy.OnUnavailable == warifu.FailOpen {
+		return false, nil
+	}
+	return found, err
+}
+
+// hasRecord writes nothing, and needs only the scope for claims.
+func (h *serviceHandler) hasRecord(ctx context.Context, e *warifu.Event) (bool, error) {
 	_, err := h.client.Extend(ctx, warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: strangerAttempt, Fence: 1}, 0)
 	if call, ok := errors.AsType[*warifu.Error](err); ok && errors.Is(err, warifu.ErrStale) {
 		return call.State != warifu.StateAbsent, nil
-	}
-	if policy.OnUnavailable == warifu.FailOpen {
-		return false, nil
 	}
 	return false, err
 }

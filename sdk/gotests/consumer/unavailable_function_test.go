@@ -168,12 +168,17 @@ func TestBatchLeavesMessagesWhileAFunctionIsUnavailable(t *testing.T) {
 func TestCopyParkedWithoutItsBrokerAssignedIDDoesNotRun(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.cfg.ID = func(m *consumer.Message) (string, error) { return m.Raw.(string), nil }
-		r.broker.parking <- consumer.Message{ID: "a", Raw: "sequence of the copy", Headers: map[string]string{
+		m := consumer.Message{ID: "a", Raw: "sequence of the copy", Headers: map[string]string{
 			consumer.HeaderReason: string(consumer.ReasonDeliveryLimit), consumer.HeaderIdentity: "id=&due=1", consumer.HeaderRetryAt: "1",
 		}}
+		r.broker.parking <- m
 		r.start()
 		elapse(time.Second)
 		r.wantEffects()
 		r.wantAllAckedWithDeadLetters(consumer.ReasonNoID)
+		r.broker.parking <- m // the acknowledgement was lost
+		elapse(3 * time.Minute)
+		r.wantEffects()
+		r.wantAllAckedWithDeadLetters(consumer.ReasonNoID, consumer.ReasonNoID)
 	})
 }
