@@ -89,12 +89,26 @@ func breakDrain(ctx context.Context, f fault) {
 	<-done
 }
 
+// outcomeTrap selects the runs that a fault waits for.
+type outcomeTrap struct {
+	outcome
+	inQueue bool
+}
+
+func newOutcomeTraps() map[outcomeTrap]chan *host {
+	traps := map[outcomeTrap]chan *host{}
+	for _, trap := range []outcomeTrap{{succeeded, false}, {succeeded, true}, {failed, false}, {failed, true}} {
+		traps[trap] = make(chan *host)
+	}
+	return traps
+}
+
 // cutAtOutcome cuts off the next worker whose handler ends with that outcome, before it can send its completion,
 // release or save. Half of the time, the worker is also told to stop.
 func cutAtOutcome(ctx context.Context, f fault, o outcome) {
 	var worker *host
 	select {
-	case worker = <-f.outcomeTraps[o]:
+	case worker = <-f.outcomeTraps[outcomeTrap{o, f.chance(0.7)}]:
 	case <-time.After(outcomeWait):
 		return
 	}
@@ -110,7 +124,7 @@ func cutAtOutcome(ctx context.Context, f fault, o outcome) {
 // trapOutcome gives a waiting cutAtOutcome time to begin.
 func (p *process) trapOutcome(o outcome) {
 	select {
-	case p.sim.outcomeTraps[o] <- p.host:
+	case p.sim.outcomeTraps[outcomeTrap{o, p.service.entry == viaQueue}] <- p.host:
 		time.Sleep(time.Microsecond)
 	default:
 	}

@@ -229,6 +229,9 @@ func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 
 // Forward copies the message to the parking queue or to the dead letters.
 func (r receipt) Forward(_ context.Context, to consumer.Destination, headers map[string]string) error {
+	if r.worker.exited() {
+		return errBroker
+	}
 	l := r.sim.ledger
 	l.handOver(r.m.event, headers, r.worker.id+" tries to park an outcome", func(o *handover) { o.tried = l.now() })
 	err := r.forward(to, headers)

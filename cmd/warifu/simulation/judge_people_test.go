@@ -140,6 +140,8 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 		return "the message is older than the retention", justified
 	case is(consumer.ReasonTooOld) && l.believedWrongClock(span{h.sentAt[0], d.at}):
 		return "the store's clock was wrong", justified
+	case is(consumer.ReasonNoID) && h.service.brokerIDs && h.reachedLimit(d.at):
+		return "the copy of a last delivery lost the ID that the broker had assigned", justified
 	case h.large && h.neededHeaders(d.at):
 		return "the message is too large to copy", justified
 	}
@@ -161,6 +163,10 @@ func (h *history) failuresBefore(at time.Duration) (n int, during time.Duration)
 // neededHeaders reports whether the message had to be parked, and could not do without the loop's headers. They
 // mark the copy of a last delivery as unread, and they keep an ID that the broker has assigned.
 func (h *history) neededHeaders(at time.Duration) bool {
-	return slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.count == h.service.deliveryLimit && d.at <= at }) ||
-		h.service.brokerIDs && slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
+	return h.reachedLimit(at) || h.service.brokerIDs && slices.ContainsFunc(h.records, func(s recordState) bool { return s.hold && s.at <= at })
+}
+
+// reachedLimit reports whether one of the event's messages has had its last delivery by the given time.
+func (h *history) reachedLimit(at time.Duration) bool {
+	return slices.ContainsFunc(h.deliveries, func(d *delivery) bool { return d.count == h.service.deliveryLimit && d.at <= at })
 }

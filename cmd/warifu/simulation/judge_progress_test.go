@@ -26,6 +26,7 @@ func (l *ledger) judgeProgress(v *verdict, h *history) {
 	}
 	grants := h.grants()
 	l.judgeCrashCounts(v, h, grants)
+	l.judgeStops(v, grants)
 	var t tally
 	for i, g := range grants {
 		if t.restartsAt(g) {

@@ -34,9 +34,9 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"run after it was given up":  {scheduled, func(y *story) { y.fails(5, 15*m).givesUp().succeeds() }},
 		"sent after it was given up": {"", func(y *story) { y.fails(5, 15*m).givesUp().sentAgain().succeeds() }},
 
-		"stop without parking":           {noRepeat, func(y *story) { y.stops(nil).repeats() }},
+		"stop without parking":           {reported, func(y *story) { y.stops(nil) }},
 		"stop with a lossy broker":       {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
-		"stop after one try to park":     {noRepeat, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}).repeats() }},
+		"stop after one try to park":     {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
 		"stop with a large message":      {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},
 		"nobody read the completion":     {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).repeats() }},
 		"a cut-off worker read it":       {"", func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.worker(), 55*s).repeats() }},

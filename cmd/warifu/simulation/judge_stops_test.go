@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -46,6 +47,23 @@ func (l *ledger) endedByStop(r *run, at time.Duration) bool {
 		stopped = min(l.exit(r.process), l.drainStart(r.process)+drainTimeout)
 	}
 	return stopped <= at && (r.outcome != interrupted || stopped <= r.to)
+}
+
+// judgeStops checks that a worker which shuts down parks what the store lacks, even if nothing then repeats.
+func (l *ledger) judgeStops(v *verdict, grants []*grant) {
+	for i, g := range grants {
+		if g.run == nil {
+			continue
+		}
+		exit := l.exit(g.run.process)
+		superseded := i+1 < len(grants) && grants[i+1].at <= exit
+		if superseded || min(g.reportedAt, g.closedAt) <= exit || !l.mustHandOver(g.run, exit) {
+			continue
+		}
+		if cause, n := l.explainHandover(g.run, exit); n == needless {
+			v.add(reported, g.run.history, fmt.Sprintf("%s (token %d)", cause, g.fence))
+		}
+	}
 }
 
 // mustHandOver reports whether the run's worker had shut down by the given time, and had to park the outcome if

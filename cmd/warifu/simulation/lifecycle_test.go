@@ -33,7 +33,7 @@ type simulation struct {
 	storeFull        condition
 	databaseDown     condition // the handlers' own
 	wrongID          condition // workers start with a wrong ID source
-	outcomeTraps     map[outcome]chan *host
+	outcomeTraps     map[outcomeTrap]chan *host
 	slept            atomic.Int64 // nanoseconds that the hosts have been suspended
 
 	tasks sync.WaitGroup
@@ -47,7 +47,7 @@ func newSimulation(t *testing.T, p *plan) *simulation {
 	log.SetOutput(io.Discard) // net/http reports every broken handshake and panic there
 
 	sim := &simulation{t: t, plan: p, dir: t.TempDir(), brokers: map[*service]*broker{}}
-	sim.outcomeTraps = map[outcome]chan *host{succeeded: make(chan *host), failed: make(chan *host)}
+	sim.outcomeTraps = newOutcomeTraps()
 	sim.ledger = newLedger(p, sim.now)
 	sim.check(os.WriteFile(sim.pageTokenKeyFile(), []byte(rand.Text()), 0o600))
 	for i := range p.servers {
