@@ -1,12 +1,11 @@
 /** A flag is a bookkeeping event whose record only has to exist. The loop can read one before it has a message. */
 
-import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { Client } from "../client.js";
 import type { ConnectionPool } from "../pg/driver.js";
 import type { Inbox } from "../pg/inbox.js";
 import { recordsOf } from "./bookkeeping.js";
-import { stranger } from "./qualified-record.js";
+import { hasRecord } from "./qualified-record.js";
 
 /** Stores the consumer loop's own flags beside a handler's events. */
 export interface Flags {
@@ -18,10 +17,7 @@ export interface Flags {
 
 export function serviceFlags(client: Pick<Client, "do" | "observing"> & Partial<Pick<Client, "extend">>): Flags {
   return {
-    has: async ({ consumer, id }, signal) => {
-      const answer = await client.extend?.({ ...stranger, consumer, eventId: id }, { signal }).catch((error: unknown) => error);
-      return answer instanceof WarifuError && answer.kind === "STALE" && answer.state !== "ABSENT";
-    },
+    has: async (event, signal) => (await hasRecord(client, event, signal).catch(() => false)) === true,
     set: (event, signal) => recordsOf(client)(event, {}, signal),
   };
 }

@@ -17,7 +17,7 @@ import { FinishedRuns } from "./finished-runs.js";
 import { type Flags, serviceFlags } from "./flags.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
-import { isQualified } from "./qualified-record.js";
+import { hasRecord, isQualified } from "./qualified-record.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
@@ -145,6 +145,9 @@ export function withService(
       const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
+        // A claim would create the record, and a redelivery would then pass this check.
+        const isLost = call.needsRecord === true && (await hasRecord(client, event, signal)) === false;
+        if (isLost) return { outcome: "FAILED", error: new IdentityLostError() };
         const recovery = options.recovery && bindRecovery(call, options.recovery);
         const doer = supervisor.adapt?.(client, service.finished.has(event)) ?? client;
         const result = await doer.do(event, run, { ...options, recovery, signal });
@@ -199,8 +202,8 @@ async function runGranted(
   call.granted();
   const earlier = finished.before(event, grant);
   if (earlier !== undefined) return earlier;
-  // The parked message has lost its event ID (see `HandlerCall`). Do not make this error retryable: that would
-  // release the grant, and the redelivery would get attempt 2, pass this check and run the effect.
+  // The record has expired since it was found (see `HandlerCall`). Do not make this error retryable: that would release the
+  // grant, and the redelivery would get attempt 2, pass this check and run the effect.
   state.failed = call.needsRecord === true && !grant.unprotected && grant.attempt === 1;
   if (state.failed) throw new IdentityLostError();
   try {

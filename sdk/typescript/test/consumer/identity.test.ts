@@ -68,11 +68,12 @@ test.each([
   { name: "producer's ID", id: messageId(), header: "", known: false, works: true },
   { name: "producer's ID in raw", id: rawAsId, header: "", known: true, works: true },
   { name: "broker's ID", id: rawAsId, header: "", known: false, works: false },
+  { name: "broker's ID under REGRANT", id: rawAsId, header: "", known: false, works: false, hold: false },
   { name: "copied from a producer", id: rawAsId, header: "id=forged&time=&due=1", known: false, works: false },
   { name: "corrupt", id: messageId(), header: "id=a&digest=x&time=&due=2", known: false, works: false },
-])("a parked copy without a valid identity runs only if its ID can be trusted: $name", async ({ id, header, known, works }) => {
+])("a parked copy without a valid identity runs only if its ID can be trusted: $name", async ({ id, header, known, works, hold = true }) => {
   const env = setupConsumer();
-  env.server.consumer("orders", { hold: true });
+  env.server.consumer("orders", { hold });
   if (known) {
     await env.claimElsewhere("a");
     env.server.resolveRetry("orders", "a");
@@ -86,6 +87,7 @@ test.each([
   env.broker.push("parking", copy); // the acknowledgement was lost
   await advanceSeconds(180);
   expect(env.effects).toEqual(works ? ["a"] : []);
+  if (!works) expect(env.server.requests("claim")).toBe(0);
 });
 
 test("an ID is exact or unusable", () => {

@@ -15,10 +15,12 @@ import { waitInPlace } from "./retry.js";
 import { emptySchedule } from "./schedule.js";
 
 export function afterCrashes(m: Machine): Effect {
-  const { policy, state, input: { crashes = 0, ageMs = 0 } } = m;
+  const { policy, state, input: { attempt = 0, crashes = 0, ageMs = 0 } } = m;
   state.crashes = crashes;
-  // A copy can outlast its record's count, as after a clock jump, and one from release 0.2.0 has no count.
-  const lastTryCrashed = crashes > parkAtCrashes || (state.lastTry && crashes < parkAtCrashes);
+  // A copy can outlast its record, as after a clock jump. Every grant of the new record has then crashed. The record of a copy
+  // from release 0.2.0 has no count. Otherwise a lower count means that a failure has reset it.
+  const countLost = crashes < parkAtCrashes && (attempt === crashes || !state.schedule.onRecord);
+  const lastTryCrashed = crashes > parkAtCrashes || (state.lastTry && countLost);
   if (lastTryCrashed && !wasSentAgain(m)) {
     m.signal("delay-isolation");
     return deadLetter(m, "CRASHED");
