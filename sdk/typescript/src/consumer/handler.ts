@@ -183,7 +183,8 @@ function observingHandler({ client, handler }: Service): MessageHandler {
       };
       try {
         const event = withQualified(call.event, supervisor.qualified);
-        return { outcome: (await (supervisor.adapt?.(client, false) ?? client).do(event, run, { signal: call.signal })).decision };
+        const doer = supervisor.adapt?.(client, false) ?? client;
+        return { outcome: (await doer.do(event, run, { signal: call.signal })).decision };
       } catch (error) {
         return failedAttempt(error, { failed: true }, supervisor);
       }

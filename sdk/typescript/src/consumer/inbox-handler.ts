@@ -78,7 +78,12 @@ async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, atte
 }
 
 /** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. */
-async function checkReuse(inbox: Inbox, pool: ConnectionPool, qualified: WarifuEvent, call: HandlerCall): Promise<Attempt | undefined> {
+async function checkReuse(
+  inbox: Inbox,
+  pool: ConnectionPool,
+  qualified: WarifuEvent,
+  call: HandlerCall,
+): Promise<Attempt | undefined> {
   try {
     const decision = await inTime(call.signal, (signal) => lookUp(inbox, pool, qualified, signal));
     supervisorOf(call).reuseCertain = decision === "DUPLICATE";

@@ -81,7 +81,9 @@ export class Job {
     const [headerless, deadAttempt] = [deadHeader === "", deadHeader ? decodeDeadAttempt(deadHeader) : 0];
     const unreadCopy = from === "parking" && this.header(copyHeaders.unread) !== "";
     const otherAlone = loop.gate.hasAlone(count);
-    const arrival = { origin: from, crashCopy, unreadCopy, otherAlone, tombstone, unselected, headerless, deadAttempt, count, limit, retryAt };
+    const arrival = {
+      origin: from, crashCopy, unreadCopy, otherAlone, tombstone, unselected, headerless, deadAttempt, count, limit, retryAt,
+    };
     this.state = newState(arrival);
     this.reopenGate = loop.gate.arrive(arrival);
     this.readTurn = recordsRead(arrival) && (delivery.position ?? "") !== "" ? loop.gate.nextTurn() : undefined;

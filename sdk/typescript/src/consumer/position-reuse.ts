@@ -74,7 +74,12 @@ export function eventsOf({ loop, identity, rechecked }: Job): { event: WarifuEve
  * A message gets one qualified ID in the source and in a replay, where a stored dead letter may have no stamp.
  * Whichever comes first records its digest in a bookkeeping event.
  */
-export async function requalify(job: Job, event: WarifuEvent, store: RecordStore | undefined, certain: boolean): Promise<Attempt | undefined> {
+export async function requalify(
+  job: Job,
+  event: WarifuEvent,
+  store: RecordStore | undefined,
+  certain: boolean,
+): Promise<Attempt | undefined> {
   if (!certain && !job.rechecked) {
     job.rechecked = true;
     return undefined;

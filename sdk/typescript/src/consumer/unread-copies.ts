@@ -15,7 +15,8 @@ const [parkedQuietMs, parkedReadMaxMs] = [500, 10_000];
 export const parkedHeadStartMs = ({ order }: BrokerSettings): number => (order === "per-key" ? 8000 : 1000);
 
 /** Whether a copy from the time of a crash may be unread. Copies that are not due can hide it for up to `parkDelayMs`. */
-export function mayHaveUnreadCopies({ windows: { parking }, parkedReadAt, parkedRead, settings }: Loop, crashAgeMs: number): boolean {
+export function mayHaveUnreadCopies(loop: Loop, crashAgeMs: number): boolean {
+  const { windows: { parking }, parkedReadAt, parkedRead, settings } = loop;
   if (parking === undefined) return false;
   const now = performance.now();
   const readSince = parkedRead >= now - crashAgeMs + parkedQuietMs;

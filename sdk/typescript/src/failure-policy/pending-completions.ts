@@ -51,7 +51,8 @@ interface State extends Pause {
   readonly failure?: Failure;
 }
 
-type Send = (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion, failed?: FailedRun) => Promise<Try<object | undefined>>;
+type Send =
+  (scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion, failed?: FailedRun) => Promise<Try<object | undefined>>;
 
 /** Reports whether a resend is pointless. An authorization error is not conclusive, because an operator can correct it. */
 export function isConclusive(failure: Failure): boolean {

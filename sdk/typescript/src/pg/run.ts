@@ -55,7 +55,7 @@ export function sideRow(pool: Pool, { settings, tenant, event }: Omit<RunCall, "
       const columns = [tenant, consumer, event.id.replaceAll("\0", "\uFFFD"), microseconds(settings.retentionMs)];
       return transaction(signal, async (query, key) => {
         const column = rowReader((await query(sideLock, [key, ...columns])).rows[0]);
-        const row = change(decodeAttempts(Number(column("metadata")), String(column("content_type"))));
+        const row = change(decodeAttempts(Number(column("metadata")), column("content_type")));
         state.unchanged = row === undefined;
         if (row === undefined) throw new Error("the side row stays as it is"); // rolls back the lock, which may have inserted it
         return query(sidePut, [key, String(row.crashes), encodeAttempts(row)]);

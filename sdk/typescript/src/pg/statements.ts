@@ -47,7 +47,9 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
   return `-- Warifu inbox, ${dialect}, schema version ${String(schemaVersion)}\n${steps.join("")}`;
 }
 
-const templates = { insert, get, recorded, lock, complete, forget, poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete };
+const templates = {
+  insert, get, recorded, lock, complete, forget, poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete,
+};
 
 export type Statements = Readonly<Record<keyof typeof templates, string>>;
 

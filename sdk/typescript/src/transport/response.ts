@@ -57,8 +57,9 @@ export const progressFound = new WeakMap<Claim, Progress>();
 
 function withProgress(claim: Claim, progress: wire.Progress | undefined): Claim {
   if (progress === undefined) return claim;
-  const { crashes, attempt, age, dueIn, givenUp, note } = progress;
-  progressFound.set(claim, { crashes, attempt, ageMs: msOf(age), dueInMs: msOf(dueIn), givenUp, note: new TextDecoder().decode(note) });
+  const { crashes, attempt, age, dueIn, givenUp } = progress;
+  const note = new TextDecoder().decode(progress.note);
+  progressFound.set(claim, { crashes, attempt, ageMs: msOf(age), dueInMs: msOf(dueIn), givenUp, note });
   return claim;
 }
 

@@ -35,7 +35,7 @@ function serviceBackend(env: Env) {
 /** Counts crashes as unfinished attempts in a fake inbox. */
 function inboxBackend(env: Env) {
   const { handler, crashes } = fakeInbox(env);
-  return { crashes: (times: number) => Promise.resolve(crashes(times)), options: { handler } };
+  return { crashes: (times: number) => Promise.resolve(times).then(crashes), options: { handler } };
 }
 
 describe.each([serviceBackend, inboxBackend])("a suspect that is too large to park: $name", (setUp) => {

@@ -77,7 +77,10 @@ test("a wrapper that goes on after a failure keeps one schedule", async () => {
 test("crashes are counted through a wrapper of the client", async () => {
   const env = setupConsumer();
   const { client } = env;
-  const handler = withService({ do: (event, run, options) => client.do(event, run, { ...options }), policy: client.policy.bind(client) }, () => undefined);
+  const handler = withService({
+    do: (event, run, options) => client.do(event, run, { ...options }),
+    policy: client.policy.bind(client),
+  }, () => undefined);
   await simulateCrashes(env, 3, ["a"]);
   env.broker.send(["a"]);
   const { consumer } = env.start({ handler });

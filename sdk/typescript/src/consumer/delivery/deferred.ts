@@ -32,7 +32,8 @@ export function afterDeferral(m: Machine): Effect {
  * Whether a dead letter may drop its event's progress. It keeps the crashes of earlier replays, or else one that kills the
  * replay would stop every later one too.
  */
-function restartsReplay({ state: { message }, input: { attempt = 0, crashes = 0, delayMs = 0, givenUp = false } }: Machine): boolean {
+function restartsReplay({ state: { message }, input }: Machine): boolean {
+  const { attempt = 0, crashes = 0, delayMs = 0, givenUp = false } = input;
   const crashed = crashes > 0 && !givenUp && delayMs === 0;
   const ranSince = attempt !== message.deadAttempt && !message.headerless;
   return message.origin === "deadLetter" && !(crashed && ranSince);

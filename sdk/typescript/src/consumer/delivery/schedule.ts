@@ -23,7 +23,7 @@ export interface Schedule {
   readonly attempt: number;
   /** See `Input.atFault`. */
   readonly atFault: boolean;
-  /** The event's record has the schedule, or will once a save is resent. The record is then the authority, and this is a cache. */
+  /** The event's record has the schedule, or will once a save is resent. This is then only a cache. */
   readonly onRecord: boolean;
 }
 
@@ -91,6 +91,6 @@ export function decodeSchedule(header: string, now: number, periodMs: number): S
   if (!/^(\d{1,15}\.){5}[01]$/.test(field)) return emptySchedule;
   const [since = 0, next = 0, failures = 0, costly = 0, attempt = 0, atFault] = field.split(".").map(Number);
   const latest = Math.ceil(now + periodMs);
-  const onRecord = fields.get("saved") === "1";
-  return { since: Math.min(since, now), next: Math.min(next, latest), failures, costly, attempt, atFault: atFault === 1, onRecord };
+  const flags = { atFault: atFault === 1, onRecord: fields.get("saved") === "1" };
+  return { since: Math.min(since, now), next: Math.min(next, latest), failures, costly, attempt, ...flags };
 }
