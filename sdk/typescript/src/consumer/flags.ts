@@ -1,12 +1,11 @@
 /** A flag is a bookkeeping event whose record only has to exist. The loop can read one before it has a message. */
 
-import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { Client } from "../client.js";
 import type { ConnectionPool } from "../pg/driver.js";
 import type { Inbox } from "../pg/inbox.js";
-import { doBookkeeping } from "./bookkeeping.js";
-import { stranger } from "./qualified-record.js";
+import { recordsOf } from "./bookkeeping.js";
+import { hasRecord } from "./qualified-record.js";
 
 /** Stores the consumer loop's own flags beside a handler's events. */
 export interface Flags {
@@ -18,11 +17,8 @@ export interface Flags {
 
 export function serviceFlags(client: Pick<Client, "do" | "observing"> & Partial<Pick<Client, "extend">>): Flags {
   return {
-    has: async ({ consumer, id }, signal) => {
-      const answer = await client.extend?.({ ...stranger, consumer, eventId: id }, { signal }).catch((error: unknown) => error);
-      return answer instanceof WarifuError && answer.kind === "STALE" && answer.state !== "ABSENT";
-    },
-    set: (event, signal) => doBookkeeping(client, event, {}, signal),
+    has: async (event, signal) => (await hasRecord(client, event, signal).catch(() => false)) === true,
+    set: (event, signal) => recordsOf(client)(event, {}, signal),
   };
 }
 

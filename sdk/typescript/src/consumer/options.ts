@@ -59,7 +59,7 @@ export interface ConsumerOptions {
   /**
    * How long a message may keep failing before it is dead-lettered. The consumer's redelivery window limits it. Default:
    * one hour, unless `maxAttempts` is set. Then only `maxAttempts` limits the retries.
-   * Without a period, the loop retries in place and counts failures of any kind. That count restarts on redelivery.
+   * Without a period, the loop retries in place and counts failures of any kind.
    */
   readonly retryPeriodMs?: number;
   /**
@@ -85,8 +85,8 @@ export interface ConsumerOptions {
    */
   readonly handlerTimeoutMs?: number;
   /**
-   * The interval between checks of an in-doubt event, at most 15 minutes. Default: 1 minute. A parked message resumes
-   * within this time after an operator resolves or retries its event.
+   * The interval between checks of an event that is in doubt or waits for a retry, at most 15 minutes. Default: 1 minute. A
+   * message resumes within this time after an operator resolves or retries its event.
    */
   readonly parkDelayMs?: number;
   /**
