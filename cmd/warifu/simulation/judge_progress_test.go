@@ -46,8 +46,7 @@ func (l *ledger) judgeCrashCounts(v *verdict, h *history, grants []*grant) {
 		switch before := grants[i]; {
 		case before.silent():
 			crashes++
-			finished := before.run != nil && before.run.outcome == succeeded // judgeRepeats covers that
-			if cause, n := l.explainSilence(h, &before.recordState, g.at); n == needless && !g.first && !finished {
+			if cause, n := l.explainSilence(h, &before.recordState, g.at); n == needless && !g.first && before.owesReport() {
 				v.add(reported, h, fmt.Sprintf("token %d looked like a crash, although %s", before.fence, cause))
 			}
 		case before.reportedAt != never:
@@ -57,6 +56,12 @@ func (l *ledger) judgeCrashCounts(v *verdict, h *history, grants []*grant) {
 			v.add(reported, h, fmt.Sprintf("token %d follows %d crashes, and its record counts %d", g.fence, crashes, g.crashes))
 		}
 	}
+}
+
+// owesReport is false for a success, which judgeRepeats covers. It is also false if the worker failed open and then
+// had an effect: it never learned of its grant, and may not release it.
+func (g *grant) owesReport() bool {
+	return g.run == nil || g.run.outcome != succeeded && !(g.run.unprotected && g.run.effect)
 }
 
 // crashedOut reports whether enough consecutive grants for a dead letter had expired without a report by the given time.

@@ -96,6 +96,13 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 		h.runs[0].reconciled = 250 * s
 	}
 	unprotected := func(l *ledger, h *history) { failsOpen(l, h); fault(90*s, 99*s, servers, outage)(l, h) }
+	// The second run fails open while the first still has its lease. Its claim arrives later, and is granted.
+	grantedLate := func(at time.Duration) change {
+		return func(_ *ledger, h *history) {
+			h.runs[1].span, h.runs[1].unprotected, h.runs[1].reconciled = span{112 * s, 113 * s}, true, at
+			h.records = []recordState{{at: at, fence: 2}}
+		}
+	}
 	unreconciled := func(_ *ledger, h *history) { h.runs[0].reconciled = never }
 	finding := func(_ *ledger, h *history) { h.findings = []string{h.runs[0].attempt} }
 	otherFinding := func(_ *ledger, h *history) { h.findings = []string{"other"} }
@@ -147,6 +154,8 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 		"unprotected, FAIL_CLOSED":                       {noRepeat, []change{unprotected, finding}},
 		"unprotected with a finding":                     {"", []change{failOpen, unprotected, finding}},
 		"unprotected without a finding":                  {noRepeat, []change{failOpen, unprotected}},
+		"delayed claim granted after the lease":          {"", []change{failOpen, grantedLate(400 * s), fault(105*s, 400*s, servers, outage)}},
+		"delayed claim granted long after an outage":     {noRepeat, []change{failOpen, grantedLate(450 * s), fault(105*s, 400*s, servers, outage)}},
 		"memory journal and a crash":                     {"", []change{failOpen, unprotected, unreconciled, firstWorkerExits(130 * s)}},
 		"file journal and a crash":                       {noRepeat, []change{failOpen, unprotected, fileJournal, firstWorkerExits(150 * s)}},
 		"rerun although the host's journal has the run":  {noRepeat, []change{failOpen, unprotected, fileJournal, sameHost, finding}},

@@ -137,7 +137,10 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 		first, second = second, first
 	}
 	h := first.history
-	takeover := min(second.from, h.firstSeen(func(s recordState) bool { return s.fence > first.fence }))
+	takeover := h.firstSeen(func(s recordState) bool { return s.fence > first.fence })
+	if !second.unprotected { // or else its claim may have reached the store only after the run
+		takeover = min(takeover, second.from)
+	}
 	switch {
 	case l.believedWrongClock(span{first.from, second.from}):
 		return "a wrong clock outlasted the jump detection", true
