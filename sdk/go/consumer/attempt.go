@@ -94,7 +94,8 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	j.noteResult(in, result)
 	if result.Failed {
 		j.finished = nil
-		if in.Gated = a.gated; in.Gated {
+		// A wrapping handler's later claim sends the report without a schedule. The delivery then counts alone.
+		if in.Gated = a.gated && j.unreported != nil; in.Gated {
 			j.addProgress(&a.found, in)
 		}
 		in.Costly = errors.Is(result.Err, ErrHandlerTimeout) || !a.rolledBack && !warifu.IsRetryable(result.Err)

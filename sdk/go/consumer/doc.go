@@ -72,7 +72,8 @@
 // running event, so the loop runs each of them alone afterwards. After three crashes, it parks the message
 // until the retry period has passed, or holds it if it is too large to park. After a crash in that last
 // try, it dead-letters the message and its duplicates. A message that is sent after that gets one more
-// try. If the broker counts no deliveries, it must come a whole retry period later.
+// try. If the broker counts no deliveries, it must have the dead letter's headers, or come a whole
+// retry period later. Without a retry period, the last try comes at once.
 //
 // Other messages wait for each isolated handler for up to 5 s after one crash, and 30 s after more.
 // After one crash, an event waits up to 10 s for its turn, and then runs beside other

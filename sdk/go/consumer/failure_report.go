@@ -80,9 +80,6 @@ func (r *failureReport) send(ctx context.Context, fallback progressStore) error 
 
 // save performs [delivery.Save].
 func (j *job) save(ctx context.Context, giveUp bool) delivery.InputKind {
-	if j.unreported == nil { // a wrapping handler's later claim has sent it
-		return delivery.Confirmed
-	}
 	j.unreported.setSchedule(&j.state.Schedule)
 	j.unreported.failure.GiveUp = giveUp
 	return j.sendReport(ctx)

@@ -151,7 +151,10 @@ func (s *subscriber) newJob(d *Delivery) *job {
 	}
 	if s.DeadLetters {
 		arrival.Origin, arrival.Unselected = delivery.DeadLetters, !s.replay.selects(m)
-		arrival.Headerless, arrival.DeadAttempt = m.Header(HeaderIdentity) == "", deadAttempt(m.Header(HeaderIdentity))
+		arrival.Headerless = m.Header(HeaderIdentity) == ""
+	}
+	if header := m.Header(HeaderIdentity); header != "" && !s.Parked { // a person may have moved a dead letter to the source
+		arrival.DeadAttempt = deadAttempt(header)
 	}
 	if s.Parked {
 		arrival.Origin, arrival.UnreadCopy = delivery.Parking, m.Header(HeaderUnread) != ""

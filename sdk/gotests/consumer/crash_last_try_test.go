@@ -162,6 +162,20 @@ func TestDeadLetterThatIsSentAgainRuns(t *testing.T) {
 	}
 }
 
+// Without a delivery count, only its header tells the dead letter from a redelivery of what has killed the worker.
+func TestDeadLetterThatIsMovedToTheSourceRunsAtOnce(t *testing.T) {
+	runWithEachHandler(t, func(r *loopTest) {
+		r.broker.firstCount = 0
+		r.simulateCrashes(4, "a")
+		r.send("a")
+		r.runFor(10 * time.Second)
+		r.wantDeadLetterCount(1)
+		r.broker.source <- r.broker.dead[0]
+		r.runFor(10 * time.Second)
+		r.wantEffects("a")
+	})
+}
+
 func TestReplaySkipsADeadLetterThatCrashedThePreviousReplay(t *testing.T) {
 	runWithEachHandler(t, func(r *loopTest) {
 		r.broker.settings.Replay = true

@@ -84,6 +84,14 @@ func TestFailuresUnderAWrapperAreReported(t *testing.T) {
 				return own
 			}
 		},
+		"goes on to an event that succeeds": func(inner handle) handle {
+			return func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
+				first := inner(ctx, e, m)
+				e.ID = "done"
+				inner(ctx, e, m)
+				return first
+			}
+		},
 		"fails for two events": func(inner handle) handle {
 			return func(ctx context.Context, e warifu.Event, m *consumer.Message) consumer.Attempt {
 				second := e
@@ -98,6 +106,8 @@ func TestFailuresUnderAWrapperAreReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithEachHandler(t, func(r *loopTest) {
+				r.send("done")
+				r.runFor(time.Second)
 				r.cfg.RetryPeriod, r.cfg.Handler = 5*time.Minute, wrapper{r.cfg.Handler, wrap(r.cfg.Handler.Handle)}
 				runs := r.failureTimes(warifu.Retryable(errHandler))
 				r.sendRedelivered("a")

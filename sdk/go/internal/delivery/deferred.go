@@ -39,7 +39,8 @@ func (m *machine) sentAgain() bool {
 	// Each crash after the last try doubles that time, or restarts that outlast the period would never end.
 	doublings := max(int(m.in.Crashes)-(parkAtCrashes+1), 0)
 	longAfter := m.policy.RetryPeriod > 0 && m.in.Age>>doublings >= m.policy.RetryPeriod
-	return m.Origin == Source && arrivedLater && (firstDelivery || longAfter)
+	movedDeadLetter := m.DeadAttempt > 0 && m.DeadAttempt == m.in.Attempt // it has had no run since
+	return m.Origin == Source && (movedDeadLetter || arrivedLater && (firstDelivery || longAfter))
 }
 
 // recordedSchedule returns the record's schedule. One that has ended a whole period ago no longer counts.

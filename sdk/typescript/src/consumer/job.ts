@@ -77,8 +77,10 @@ export class Job {
     const unselected = loop.replay?.selects(reason) === false;
     const tombstone = message.tombstone === true;
     const crashCopy = reason === "CRASHED";
-    const deadHeader = from === "deadLetter" ? this.header(copyHeaders.identity) : undefined;
-    const [headerless, deadAttempt] = [deadHeader === "", deadHeader ? decodeDeadAttempt(deadHeader) : 0];
+    // A person may have moved a dead letter to the source.
+    const deadHeader = from === "parking" ? "" : this.header(copyHeaders.identity);
+    const headerless = from === "deadLetter" && deadHeader === "";
+    const deadAttempt = deadHeader ? decodeDeadAttempt(deadHeader) : 0;
     const unreadCopy = from === "parking" && this.header(copyHeaders.unread) !== "";
     const otherAlone = loop.gate.hasAlone(count);
     const arrival = {

@@ -52,5 +52,6 @@ export function wasSentAgain({ policy, state: { message, arrivedAt }, input, wor
   // Each crash after the last try doubles that time, or restarts that outlast the period would never end.
   const doublings = Math.max(crashes - (parkAtCrashes + 1), 0);
   const longAfter = policy.retryPeriodMs > 0 && ageMs >= policy.retryPeriodMs * 2 ** doublings;
-  return message.origin === "source" && arrivedLater && (firstDelivery || longAfter);
+  const movedDeadLetter = message.deadAttempt > 0 && message.deadAttempt === input.attempt; // it has had no run since
+  return message.origin === "source" && (movedDeadLetter || (arrivedLater && (firstDelivery || longAfter)));
 }
