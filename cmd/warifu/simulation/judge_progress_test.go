@@ -155,9 +155,9 @@ func (l *ledger) judgeRun(v *verdict, t *tally, previous, g *grant) {
 	at := g.run.from.Round(time.Millisecond)
 	switch {
 	case slices.Contains(h.retried, previous.fence):
-	case t.kills >= killsPerEvent && !sentAgain(h.leaseExpiries[t.lastKill.fence]):
+	case t.kills >= killsPerEvent && !sentAgain(l.crashTime(t.lastKill)):
 		v.add(isolation, h, fmt.Sprintf("the event ran at %s, after %d crashes", at, t.kills))
-	case t.kills == killsPerEvent-1 && !waited(h.leaseExpiries[t.lastKill.fence]) && !(g.crashes >= killsPerEvent && sentAgain(g.at)):
+	case t.kills == killsPerEvent-1 && !waited(l.crashTime(t.lastKill)) && !(g.crashes >= killsPerEvent && sentAgain(g.at)):
 		v.add(isolation, h, fmt.Sprintf("the last try at %s did not wait for the retry period", at))
 	case g.inReplay():
 	case t.givenUp && !sentAgain(previous.reportedAt):
@@ -167,6 +167,14 @@ func (l *ledger) judgeRun(v *verdict, t *tally, previous, g *grant) {
 	case !t.givenUp && previous.reportedAt != never && g.grantedAt < previous.due && !l.clockStepNear(span{previous.at, g.at}):
 		v.add(scheduled, h, fmt.Sprintf("the run at %s came %s before it was due", at, previous.due.Sub(g.grantedAt).Round(time.Millisecond)))
 	}
+}
+
+// crashTime is when a killed run's lease ended. A wrong clock hides that time, and the grant's own is the bound.
+func (l *ledger) crashTime(g *grant) time.Duration {
+	if l.clockStepNear(span{g.at, g.run.to}) {
+		return g.at
+	}
+	return g.run.history.leaseExpiries[g.fence]
 }
 
 // clockStepNear reports whether the store's clock may have differed from the ledger's during s.
