@@ -126,6 +126,7 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 	// A copy of a large message has no space for its reason header.
 	is := func(r consumer.Reason) bool { return d.reason == r || d.reason == "" && h.large }
 	failures, failing := h.failuresBefore(d.at)
+	unknown := h.count(func(r *run) bool { return r.from <= d.at && (r.outcome == failed && r.effect || r.timedOut) })
 	crashed := is(consumer.ReasonCrashed) && h.crashedOut(d.at)
 	switch {
 	case crashed && h.failure == killsAfterEffect:
@@ -136,6 +137,8 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 		return "a replay reported a failure to the person who ran it", justified
 	case is(consumer.ReasonHandlerFailed) && failures >= maxAttempts && failing >= h.service.retryPeriod-time.Second:
 		return "the message failed for the whole retry period", justified
+	case is(consumer.ReasonHandlerFailed) && unknown >= maxAttempts && l.clockStepNear(span{d.at - failing, d.at}):
+		return "a step of the store's clock brought the last attempt forward", justified
 	case is(consumer.ReasonTooOld) && d.age >= h.service.retention()-clockTolerance:
 		return "the message is older than the retention", justified
 	case is(consumer.ReasonTooOld) && l.believedWrongClock(span{h.sentAt[0], d.at}):

@@ -29,6 +29,8 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"an unreported failure":            {reported, func(y *story) { y.runs(failed, false).wait(m).succeeds() }},
 
 		"five unknown outcomes":      {"", func(y *story) { y.fails(5, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
+		"five too soon":              {unattended, func(y *story) { y.fails(5, m).givesUp().dies(consumer.ReasonHandlerFailed) }},
+		"five, across a clock step":  {"", func(y *story) { y.fails(4, m).stepsClock().fails(1, m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"six unknown outcomes":       {scheduled, func(y *story) { y.fails(6, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"six, during a pause":        {"", func(y *story) { y.fails(1, m).inPause().fails(5, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"run before it is due":       {scheduled, func(y *story) { y.fails(1, m).wait(-s).succeeds() }},
@@ -137,6 +139,11 @@ func (y *story) failsOpen() *story {
 	r := y.runs(failed, true).latestRun()
 	r.unprotected, r.reconciled, y.h.service.openAtStart = true, r.to, true
 	y.faults = append(y.faults, &faultSpan{span: span{r.from - time.Minute, r.from}, hosts: []*host{r.process.host}, severity: outage})
+	return y
+}
+
+func (y *story) stepsClock() *story {
+	y.clockSteps = append(y.clockSteps, span{y.clock, y.clock})
 	return y
 }
 
