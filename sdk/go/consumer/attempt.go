@@ -93,7 +93,7 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 	in.OutcomeUnknown = a.outcomeUnknown
 	j.noteResult(in, result)
 	if result.Failed {
-		j.finished = nil
+		j.finished, j.handlerErr = nil, result.Err
 		// A wrapping handler's later claim sends the report without a schedule. The delivery then counts alone.
 		if in.Gated = a.gated && j.unreported != nil; in.Gated {
 			j.addProgress(&a.found, in)
@@ -110,11 +110,9 @@ func (j *job) deferral(found *progress.Progress, in *delivery.Input) {
 	}
 	in.Kind, in.Delay = delivery.Deferred, found.DueIn
 	j.addProgress(found, in)
-	switch {
-	case found.Crashes > 0:
+	j.cause = j.handlerErr // without one, the copies get the error of an earlier delivery
+	if found.Crashes > 0 {
 		j.cause = errCrashed
-	case j.state.Failures == 0: // the copies get the error of an earlier delivery
-		j.cause = nil
 	}
 }
 

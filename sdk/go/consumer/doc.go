@@ -117,8 +117,7 @@
 // parked a later one.
 //
 // A stored copy may lack the header. If the ID of such a copy depends on Message.Raw
-// and Warifu has no record of it, the loop dead-letters it as [ReasonNoID] without a run. Under
-// HOLD, the copy's ID then appears as in doubt, and you can resolve it as done.
+// and Warifu has no record of it, the loop dead-letters it as [ReasonNoID] without a run.
 //
 // If a copy exceeds a size or header limit, the loop drops [HeaderError], then all its headers but
 // [HeaderReason], and then all of them. The body and the producer's headers stay. To avoid these

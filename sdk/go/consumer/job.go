@@ -34,11 +34,12 @@ type job struct {
 	trail     outage.Trail
 	readyTick int64 // when the message became ready to run; 0 after its first attempt
 
-	records  recordStore // nil until a Service or Inbox handler has been called
-	cause    error       // of the latest failure
-	oversize error       // why the latest copy did not fit
-	result   *warifu.Stored
-	applied  *warifu.Stored // what the handler returned, even if Warifu has not accepted it
+	records    recordStore // nil until a Service or Inbox handler has been called
+	cause      error       // of the latest failure
+	handlerErr error       // of the latest failed run
+	oversize   error       // why the latest copy did not fit
+	result     *warifu.Stored
+	applied    *warifu.Stored // what the handler returned, even if Warifu has not accepted it
 	// carried has arrived with the message, and finished comes from a run on this worker.
 	carried, finished *carriedCompletion
 	unreported        *failureReport // nil unless the record lacks a failure

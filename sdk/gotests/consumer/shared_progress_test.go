@@ -2,6 +2,7 @@ package consumer_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -176,4 +177,23 @@ func TestWaitingMessageNeverRunsUnprotected(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A duplicate that has failed once and then waited for other runs must not be dead-lettered with "in progress".
+func TestDeadLetterOfADuplicateKeepsTheHandlersError(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			time.Sleep(5 * time.Second)
+			return warifu.Retryable(errors.New("declined"))
+		}
+		r.cfg.MaxAttempts = 12
+		r.sendRedelivered("a", "a", "a")
+		r.runFor(20 * time.Minute)
+		r.wantDeadLetterCount(3)
+		for _, dead := range r.broker.dead {
+			if text := dead.Header(consumer.HeaderError); text != "declined" && text != "an earlier run failed" {
+				r.Errorf("a dead letter has the error %q", text)
+			}
+		}
+	})
 }

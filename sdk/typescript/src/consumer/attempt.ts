@@ -52,6 +52,7 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   if (kind === "accepted" && cause !== undefined) job.warn(invalidCompletionLine, { error: cause });
   if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) job.warn("recovery lookup failed", { error: cause });
   const { succeeded, failed } = count(job, result);
+  if (failed) job.handlerError = cause;
   job.finished = failed ? undefined : (job.finished ?? job.loop.finished.get(job));
   const { startedAt, outcomeUnknown, rolledBack, finished } = runner;
   const timedOut = cause instanceof HandlerTimeoutError;
@@ -81,8 +82,7 @@ async function deferral(job: Job, found: Progress): Promise<Input> {
     await awaitParked(job.loop);
     return { kind: "outdated" };
   }
-  if (found.crashes > 0) job.cause = crashed;
-  else if (job.state.failures === 0) job.cause = undefined; // the copies get the error of an earlier delivery
+  job.cause = found.crashes > 0 ? crashed : job.handlerError; // without one, the copies get the error of an earlier delivery
   return { kind: "deferred", delayMs: found.dueInMs, ...inputOf(job, found) };
 }
 

@@ -53,6 +53,8 @@ export class Job {
   unreported: FailureReport | undefined;
   /** Of the latest failure. */
   cause: unknown;
+  /** That of the latest failed run. */
+  handlerError: unknown;
   /** Why the latest copy did not fit. */
   oversize: string | undefined;
   /** When the running handler started, by `performance.now`. */
