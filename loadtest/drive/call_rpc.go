@@ -163,7 +163,7 @@ func (r *claimResult) fromResponse(req *warifuv1.ClaimRequest, m *warifuv1.Claim
 		c.Answer = oracle.Unprotected
 	case warifuv1.Decision_DECISION_IN_DOUBT:
 		c.Answer = oracle.InDoubt
-	case warifuv1.Decision_DECISION_MISMATCH, warifuv1.Decision_DECISION_TOO_OLD, warifuv1.Decision_DECISION_UNSPECIFIED:
+	case warifuv1.Decision_DECISION_MISMATCH, warifuv1.Decision_DECISION_TOO_OLD, warifuv1.Decision_DECISION_DEFERRED, warifuv1.Decision_DECISION_UNSPECIFIED:
 		c.Answer = oracle.Unexpected
 	}
 }

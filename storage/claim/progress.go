@@ -154,7 +154,7 @@ func (p *Progress) Encode() []byte {
 		return nil
 	}
 	b := []byte{progressFormat}
-	for _, n := range [...]uint64{uint64(p.Crashes), uint64(p.Reported), uint64(p.At), uint64(p.NotBefore), uint64(len(p.Note))} {
+	for _, n := range [...]uint64{uint64(p.Crashes), uint64(p.Reported), uint64(p.At), uint64(p.NotBefore), uint64(len(p.Note))} { //nolint:gosec // times are not negative
 		b = binary.AppendUvarint(b, n)
 	}
 	return append(b, p.Note...)
@@ -177,7 +177,7 @@ func DecodeProgress(b []byte) Progress {
 	if fields[4] > uint64(len(b)) {
 		return Progress{}
 	}
-	p := Progress{Crashes: uint32(fields[0]), Reported: uint32(fields[1]), At: Time(fields[2]), NotBefore: Time(fields[3])}
+	p := Progress{Crashes: uint32(fields[0]), Reported: uint32(fields[1]), At: Time(fields[2]), NotBefore: Time(fields[3])} //nolint:gosec // checked above
 	if fields[4] > 0 {
 		p.Note = slices.Clip(b[:fields[4]])
 	}

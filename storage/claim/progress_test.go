@@ -227,7 +227,7 @@ func TestProgressEncoding(t *testing.T) {
 		append(binary.AppendUvarint([]byte{1, 0, 0}, math.MaxInt64+1), 0, 0),
 		append(binary.AppendUvarint([]byte{1, 0, 0, 0}, math.MaxInt64+1), 0),
 	}
-	for size := range len(stored) {
+	for size := range stored {
 		unreadable = append(unreadable, stored[:size])
 	}
 	for _, b := range unreadable {

@@ -21,8 +21,8 @@ func (m *machine) afterPublish() {
 		m.afterTooLarge()
 	default: // the copy or its confirmation is lost
 		wait := Effect{Kind: Wait, Delay: backoff.EqualJitter(PauseDelayMin, PauseDelayMax, int(m.Copy.failures), m.in.Random)}
-		if m.AtLimit() || m.Copy.Purpose == ForCompletion {
-			wait.Kind = WaitInDrain // a release now would lose the message, or its completion
+		if m.AtLimit() || m.Copy.Purpose == ForCompletion || m.Copy.Purpose == ForReport {
+			wait.Kind = WaitInDrain // a requeue now would lose the message, or the outcome that the copy carries
 		}
 		m.Copy.failures++
 		m.signal(Yield)

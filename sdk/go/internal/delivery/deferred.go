@@ -28,7 +28,8 @@ func (m *machine) afterDeferral() {
 func (m *machine) restartsReplay() bool {
 	crashed := m.in.Crashes > 0 && !m.in.GivenUp && m.in.Delay == 0
 	ranSince := m.in.Attempt != m.DeadAttempt && !m.Headerless
-	return m.Origin == DeadLetters && !(crashed && ranSince)
+	onWorkers := m.CrashCopy && m.in.Crashes > parkAtCrashes // its replays stop at the first crash
+	return m.Origin == DeadLetters && (!crashed || !ranSince || onWorkers)
 }
 
 // sentAgain reports whether the message was published after its event had been given up. A person may have done

@@ -30,7 +30,7 @@ export function afterPublish(m: Machine): Effect {
   state.copy = { ...copy, failures: copy.failures + 1 };
   m.signal("yield");
   const delayMs = delay(pauseDelays, copy.failures, m.worker.random);
-  const persists = atLimit(state.message) || copy.purpose === "for-completion";
+  const persists = atLimit(state.message) || copy.purpose === "for-completion" || copy.purpose === "for-report";
   return m.await("copy-delayed", { kind: persists ? "wait-in-drain" : "wait", delayMs });
 }
 

@@ -4,7 +4,7 @@
  */
 
 import { claim } from "./claim.js";
-import { afterCrashes, wasSentAgain } from "./crash.js";
+import { afterCrashes, parkAtCrashes, wasSentAgain } from "./crash.js";
 import type { Effect, Gate } from "./effect.js";
 import { deadLetter } from "./give-up.js";
 import type { Machine } from "./machine.js";
@@ -36,5 +36,6 @@ function restartsReplay({ state: { message }, input }: Machine): boolean {
   const { attempt = 0, crashes = 0, delayMs = 0, givenUp = false } = input;
   const crashed = crashes > 0 && !givenUp && delayMs === 0;
   const ranSince = attempt !== message.deadAttempt && !message.headerless;
-  return message.origin === "deadLetter" && !(crashed && ranSince);
+  const onWorkers = message.crashCopy && crashes > parkAtCrashes; // its replays stop at the first crash
+  return message.origin === "deadLetter" && (!crashed || !ranSince || onWorkers);
 }
