@@ -3,8 +3,8 @@
  * deliveries of the event share.
  */
 
-import { claim } from "./claim.js";
-import { afterCrashes, parkAtCrashes, wasSentAgain } from "./crash.js";
+import { claim, parkAtCrashes } from "./claim.js";
+import { afterCrashes, wasSentAgain } from "./crash.js";
 import type { Effect, Gate } from "./effect.js";
 import { deadLetter } from "./give-up.js";
 import type { Machine } from "./machine.js";
