@@ -128,6 +128,8 @@ func (r *resender) vacate(p *pendingCompletion) bool {
 	case old == nil:
 	case old.grant.Fence > p.grant.Fence:
 		return false
+	case old.grant.Fence == p.grant.Fence && old.failure == nil && p.failure != nil:
+		return false // an abandoned handler has since proved to have had no effect, which outranks the report of its timeout
 	case old.retained():
 		r.queue.Remove(p.key(), old)
 	default:

@@ -81,6 +81,8 @@ func (w *window) capacity(p *pause) (free int, after time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch free = w.free(); {
+	case free > 0 && w.readers > 0: // the paused jobs may only be waiting out their backoff
+		return free, 0
 	case free <= 0, w.paused > 0 && !w.probing:
 		return 0, 0
 	case w.paused > 0:
@@ -240,13 +242,6 @@ func (w *window) addPaused(delta int) int {
 	defer w.mu.Unlock()
 	w.paused += delta
 	return w.paused
-}
-
-// hidesMessages reports whether the window is full, or would be without its readers.
-func (w *window) hidesMessages() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.readers > 0 || w.free() <= 0
 }
 
 func (w *window) addReaders(delta int) {

@@ -26,15 +26,13 @@ func parkedHeadStart(s *Settings) time.Duration {
 	return time.Second
 }
 
-// awaitUnreadCopies waits if a copy from the time of a crash may be unread, and reports whether it has. Copies that
-// are not due can hide it for up to ParkDelay.
+// awaitUnreadCopies reads the parked copies unless it has done so since the crash, and reports whether it has waited.
+// A full or paused subscription can hide a copy for any time.
 func (l *loop) awaitUnreadCopies(crashedAt time.Time) bool {
 	if l.replay != nil {
 		return false
 	}
-	readSince := cmp.Or(l.parkedRead.Load(), &time.Time{}).After(crashedAt.Add(parkedQuiet))
-	recent := time.Since(crashedAt) < l.cfg.ParkDelay || time.Since(l.parkedReadAt) < l.cfg.ParkDelay
-	unread := time.Now().Before(l.parkedReadAt) || recent && !readSince && l.subscribers[1].window.hidesMessages()
+	unread := cmp.Or(l.parkedRead.Load(), &time.Time{}).Before(crashedAt.Add(parkedQuiet))
 	if unread {
 		l.awaitParked(l.stopping)
 	}

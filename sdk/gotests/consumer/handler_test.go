@@ -126,3 +126,23 @@ func TestFailedLookupIsLoggedWithItsEvent(t *testing.T) {
 		}
 	})
 }
+
+// The resent report of the timeout must not displace the release that ends the doubt.
+func TestLateReleaseOfAnAbandonedHandlerOutlastsAnOutage(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.cfg.HandlerTimeout = time.Second
+		var runs atomic.Int32
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			if runs.Add(1) > 1 {
+				return nil
+			}
+			time.AfterFunc(3*time.Minute, r.server.StoreOutage().End)
+			time.Sleep(20 * time.Second)
+			return warifu.Retryable(errHandler)
+		}
+		r.send("a")
+		r.runFor(10 * time.Minute)
+		r.wantEffects("a")
+	})
+}

@@ -78,6 +78,7 @@ export class Window<J extends Held> {
   capacity(pause?: Pause): { free: number; afterMs?: number } {
     const free = this.#free();
     if (free <= 0) return { free: 0 };
+    if (this.#readers > 0) return { free }; // the paused jobs may only be waiting out their backoff
     if (this.paused > 0) return { free: this.#probing ? 1 : 0 };
     if (pause === undefined) return { free };
     const afterMs = this.#probedAt + pause.intervalMs - performance.now();
@@ -163,11 +164,6 @@ export class Window<J extends Held> {
   addReaders(delta: number): void {
     this.changed.notify();
     this.#readers += delta;
-  }
-
-  /** Whether the window is full, or would be without its readers. */
-  hidesMessages(): boolean {
-    return this.#readers > 0 || this.#free() <= 0;
   }
 
   allowProbe(): void {

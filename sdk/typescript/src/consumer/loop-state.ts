@@ -55,7 +55,7 @@ export interface Lasting {
 }
 
 /** The part of a subscription's window that does not depend on its jobs. */
-type WindowView = Pick<Window<never>, "paused" | "added" | "addReaders" | "hidesMessages">;
+type WindowView = Pick<Window<never>, "paused" | "added" | "addReaders">;
 
 export class Loop {
   /** Ends fetching and waiting. */

@@ -14,14 +14,9 @@ const [parkedQuietMs, parkedReadMaxMs] = [500, 10_000];
 /** The time that a new worker allows for the first parked copies to arrive. Kafka must first rebalance their group. */
 export const parkedHeadStartMs = ({ order }: BrokerSettings): number => (order === "per-key" ? 8000 : 1000);
 
-/** Whether a copy from the time of a crash may be unread. Copies that are not due can hide it for up to `parkDelayMs`. */
-export function mayHaveUnreadCopies(loop: Loop, crashAgeMs: number): boolean {
-  const { windows: { parking }, parkedReadAt, parkedRead, settings } = loop;
-  if (parking === undefined) return false;
-  const now = performance.now();
-  const readSince = parkedRead >= now - crashAgeMs + parkedQuietMs;
-  const recent = Math.min(crashAgeMs, now - parkedReadAt) < settings.parkDelayMs;
-  return now < parkedReadAt || (recent && !readSince && parking.hidesMessages());
+/** Whether a copy from the time of a crash may be unread. A full or paused subscription can hide one for any time. */
+export function mayHaveUnreadCopies({ windows, parkedRead }: Loop, crashAgeMs: number): boolean {
+  return windows.parking !== undefined && parkedRead < performance.now() - crashAgeMs + parkedQuietMs;
 }
 
 /** Fetches all parked copies, whether they are due or not. */

@@ -93,10 +93,12 @@ export class PendingCompletions {
   }
 
   /** Removes the entry for the grant's event and returns true, unless that entry belongs to a later grant. */
-  remove(grant: ProtectedGrant): boolean {
+  remove(grant: ProtectedGrant, failed?: FailedRun): boolean {
     const key = eventKey(grant.consumer, grant.eventId);
     const old = this.#entries.get(key);
     if (old !== undefined && old.grant.fence > grant.fence) return false;
+    // An abandoned handler has since proved to have had no effect, which outranks the report of its timeout.
+    if (failed && old?.grant.fence === grant.fence && !old.failed) return false;
     this.#bytes -= old?.bytes ?? 0;
     this.#entries.delete(key);
     return true;
@@ -193,14 +195,14 @@ export class PendingCompletions {
       return undefined;
     }
     const result = await this.#send(scope, grant, prepared, failed);
-    if (!(result instanceof Failure)) this.remove(grant);
+    if (!(result instanceof Failure)) this.remove(grant, failed);
     else if (isConclusive(result)) this.#drop(grant, result.error());
     else return result;
     return undefined;
   }
 
   #put(entry: Entry): void {
-    if (!this.remove(entry.grant)) return;
+    if (!this.remove(entry.grant, entry.failed)) return;
     this.#entries.set(eventKey(entry.grant.consumer, entry.grant.eventId), entry);
     this.#bytes += entry.bytes;
   }
