@@ -104,7 +104,7 @@ func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.In
 }
 
 func (j *job) deferral(found *progress.Progress, in *delivery.Input) {
-	if found.Crashes > 0 && j.awaitUnreadCopies(time.Now().Add(-found.Age)) {
+	if found.Crashes > 0 && j.awaitUnreadCopies(found) {
 		in.Kind = delivery.Outdated
 		return
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/backoff"
 )
 
@@ -26,17 +28,17 @@ func parkedHeadStart(s *Settings) time.Duration {
 	return time.Second
 }
 
-// awaitUnreadCopies reads the parked copies unless it has done so since the crash, and reports whether it has waited.
-// A full or paused subscription can hide a copy for any time.
-func (l *loop) awaitUnreadCopies(crashedAt time.Time) bool {
-	if l.replay != nil {
+// awaitUnreadCopies reads the parked copies unless it has done so since the crash. A full or paused subscription can hide
+// one for any time. It reports whether to claim again: a copy has arrived, or a dead letter is next, which is final.
+func (l *loop) awaitUnreadCopies(found *progress.Progress) (outdated bool) {
+	crashedAt := time.Now().Add(-found.Age)
+	if l.replay != nil || !cmp.Or(l.parkedRead.Load(), &time.Time{}).Before(crashedAt.Add(parkedQuiet)) {
 		return false
 	}
-	unread := cmp.Or(l.parkedRead.Load(), &time.Time{}).Before(crashedAt.Add(parkedQuiet))
-	if unread {
-		l.awaitParked(l.stopping)
-	}
-	return unread
+	received := &l.subscribers[1].received
+	before := received.Load()
+	l.awaitParked(l.stopping)
+	return received.Load() != before || found.Crashes > delivery.ParkAtCrashes
 }
 
 // awaitParked fetches all parked copies, whether they are due or not.

@@ -27,18 +27,18 @@ type (
 
 var errNoCrash = errors.New("no attempt has begun")
 
-// CrashInService takes a grant as the loop does, and leaves its lease to expire without a report.
-func CrashInService(ctx context.Context, c *warifu.Client, e warifu.Event, opts ...warifu.ClaimOption) error {
+// CrashInService takes a grant as the loop does, and leaves its lease to expire without a report. A replay sets restart.
+func CrashInService(ctx context.Context, c *warifu.Client, e warifu.Event, restart bool, opts ...warifu.ClaimOption) error {
 	crash := func(context.Context, warifu.Grant) (warifu.Completion, error) { return warifu.Completion{}, errCrashed }
-	if _, err := clientHooks.DoGated(c, ctx, &e, crash, opts, &Gate{CrashesMax: math.MaxUint32}); !errors.Is(err, errCrashed) {
+	if _, err := clientHooks.DoGated(c, ctx, &e, crash, opts, &Gate{CrashesMax: math.MaxUint32, Restart: restart}); !errors.Is(err, errCrashed) {
 		return errors.Join(errNoCrash, err)
 	}
 	return nil
 }
 
 // CrashInInbox leaves the side row as an attempt that has killed its worker does.
-func CrashInInbox[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string) error {
-	gate := &Gate{CrashesMax: math.MaxUint32}
+func CrashInInbox[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, restart bool) error {
+	gate := &Gate{CrashesMax: math.MaxUint32, Restart: restart}
 	if err := (SideRow[T]{Inbox: in, DB: db, Consumer: consumer, EventID: id}).Begin(ctx, gate); err != nil || gate.Deferred {
 		return errors.Join(errNoCrash, err)
 	}

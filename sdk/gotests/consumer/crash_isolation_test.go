@@ -27,11 +27,13 @@ func (r *loopTest) simulateCrashes(times int, ids ...string) {
 	}
 }
 
-func (r *loopTest) crash(id string) error {
+func (r *loopTest) crash(id string) error { return r.crashIn(id, false) }
+
+func (r *loopTest) crashIn(id string, replay bool) error {
 	if r.inbox != nil {
-		return consumer.CrashInInbox(r.Context(), r.inbox.Inbox, r.inbox.db, "orders", id)
+		return consumer.CrashInInbox(r.Context(), r.inbox.Inbox, r.inbox.db, "orders", id, replay)
 	}
-	return consumer.CrashInService(r.Context(), r.client, eventOf(id))
+	return consumer.CrashInService(r.Context(), r.client, eventOf(id), replay)
 }
 
 // delayClaims lets every waiting message send its claim before the first one is granted. With instant

@@ -183,7 +183,10 @@ func TestReplaySkipsADeadLetterThatCrashedThePreviousReplay(t *testing.T) {
 		r.simulateCrashes(1, "a")
 		r.runFor(time.Minute)
 		r.broker.dead = append(r.broker.dead, consumer.Message{ID: "b"})
-		r.simulateCrashes(1, "a") // in a replay
+		if err := r.crashIn("a", true); err != nil {
+			r.Fatal(err)
+		}
+		elapse(31 * time.Second) // the lease expires
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1, Failed: 1})
 		r.wantEffects("b")
 		r.wantReplay(consumer.ReplayOptions{}, consumer.ReplayResult{Replayed: 1})

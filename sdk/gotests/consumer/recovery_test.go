@@ -60,7 +60,7 @@ func TestRecoveryParksAnEventThatKeepsCrashingItsWorker(t *testing.T) {
 		})
 		for range 3 {
 			for _, id := range []string{"charged", "kills"} {
-				if err := consumer.CrashInService(r.Context(), r.client, eventOf(id), noEffect); err != nil {
+				if err := consumer.CrashInService(r.Context(), r.client, eventOf(id), false, noEffect); err != nil {
 					r.Fatal(err)
 				}
 			}

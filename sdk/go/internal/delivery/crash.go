@@ -9,8 +9,8 @@ import "time"
 // crash it is deferred, which writes nothing, and afterCrashes decides.
 
 const (
-	// parkAtCrashes is the number of crashes after which an event waits for its last try.
-	parkAtCrashes = 3
+	// ParkAtCrashes is the number of crashes after which an event waits for its last try.
+	ParkAtCrashes = 3
 	// SettleTime lets the broker store earlier acknowledgements before a run that is likely to crash.
 	SettleTime = time.Second
 )
@@ -19,8 +19,8 @@ func (m *machine) afterCrashes() {
 	m.crashes = m.in.Crashes
 	// A copy can outlast its record, as after a clock jump. Every grant of the new record has then crashed. The record
 	// of a copy from release 0.2.0 has no count. Otherwise a lower count means that a failure has reset it.
-	countLost := m.crashes < parkAtCrashes && (m.in.Attempt == m.crashes || !m.Schedule.OnRecord)
-	lastTryCrashed := m.crashes > parkAtCrashes || m.lastTry && countLost
+	countLost := m.crashes < ParkAtCrashes && (m.in.Attempt == m.crashes || !m.Schedule.OnRecord)
+	lastTryCrashed := m.crashes > ParkAtCrashes || m.lastTry && countLost
 	// Healthy events look like the cause while something else keeps killing the worker, so the last try comes late.
 	untilLastTry := m.policy.RetryPeriod - m.in.Age
 
@@ -28,7 +28,7 @@ func (m *machine) afterCrashes() {
 	case lastTryCrashed && !m.sentAgain():
 		m.signal(DelayIsolation)
 		m.deadLetter(crashed)
-	case m.crashes == parkAtCrashes && untilLastTry > 0:
+	case m.crashes == ParkAtCrashes && untilLastTry > 0:
 		m.awaitLastTry(untilLastTry)
 	default:
 		m.claimThrough(Gate{CrashesMax: m.crashes})
@@ -54,7 +54,7 @@ func (m *machine) isolation(gate Gate) Isolation {
 	// The record does not announce this last try: it is a replay, or a copy from release 0.2.0.
 	unannounced := m.lastTry && !m.Schedule.OnRecord && (!m.claimed || gate.Restart)
 	switch {
-	case gate.CrashesMax >= parkAtCrashes, unannounced:
+	case gate.CrashesMax >= ParkAtCrashes, unannounced:
 		return LastTry
 	case gate.CrashesMax > 1:
 		return Alone

@@ -28,7 +28,7 @@ func (m *machine) afterDeferral() {
 func (m *machine) restartsReplay() bool {
 	crashed := m.in.Crashes > 0 && !m.in.GivenUp && m.in.Delay == 0
 	ranSince := m.in.Attempt != m.DeadAttempt && !m.Headerless
-	onWorkers := m.CrashCopy && m.in.Crashes > parkAtCrashes // its replays stop at the first crash
+	onWorkers := m.CrashCopy && m.in.Crashes > ParkAtCrashes // its replays stop at the first crash
 	return m.Origin == DeadLetters && (!crashed || !ranSince || onWorkers)
 }
 
@@ -38,7 +38,7 @@ func (m *machine) sentAgain() bool {
 	arrivedLater := m.in.Age > m.in.Now.Sub(m.arrivedAt)
 	firstDelivery := m.Count == 1 || m.Count == 0 && m.in.GivenUp // some brokers do not count deliveries
 	// Each crash after the last try doubles that time, or restarts that outlast the period would never end.
-	doublings := max(int(m.in.Crashes)-(parkAtCrashes+1), 0)
+	doublings := max(int(m.in.Crashes)-(ParkAtCrashes+1), 0)
 	longAfter := m.policy.RetryPeriod > 0 && m.in.Age>>doublings >= m.policy.RetryPeriod
 	movedDeadLetter := m.DeadAttempt > 0 && m.DeadAttempt == m.in.Attempt // it has had no run since
 	return m.Origin == Source && (movedDeadLetter || arrivedLater && (firstDelivery || longAfter))

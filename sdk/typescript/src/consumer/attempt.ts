@@ -13,6 +13,7 @@ import { AttemptClient } from "./attempt-client.js";
 import { AttemptProgress, sendReport } from "./attempt-progress.js";
 import type { RecordStore } from "./bookkeeping.js";
 import { classify, invalidCompletionLine, isUnreachable, retryAfterMs } from "./classify.js";
+import { parkAtCrashes } from "./delivery/claim.js";
 import type { ClaimEffect, Isolation } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { decodeSchedule } from "./delivery/schedule.js";
@@ -79,8 +80,10 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
 
 async function deferral(job: Job, found: Progress): Promise<Input> {
   if (found.crashes > 0 && mayHaveUnreadCopies(job.loop, found.ageMs)) {
+    const before = job.loop.windows.parking?.added;
     await awaitParked(job.loop);
-    return { kind: "outdated" };
+    // Claim again if a copy has arrived, or if a dead letter is next, which is final.
+    if (job.loop.windows.parking?.added !== before || found.crashes > parkAtCrashes) return { kind: "outdated" };
   }
   job.cause = found.crashes > 0 ? crashed : job.handlerError; // without one, the copies get the error of an earlier delivery
   return { kind: "deferred", delayMs: found.dueInMs, ...inputOf(job, found) };

@@ -60,10 +60,10 @@ test("restarts during an outage are not crashes", async () => {
 test("a replay skips a dead letter that crashed an earlier replay", async () => {
   const env = setupConsumer();
   env.broker.settings = { warnings: [], replay: true };
-  // The event has crashed a worker in attempts 1 to 4, and a replay in attempt 5.
+  // The first replay has dropped the four crashes, and has added one under another attempt number.
   env.broker.send(["注文"], { headers: { "warifu-reason": "CRASHED", "warifu-identity": "id=%E6%B3%A8%E6%96%87&attempt=4" } }, "deadLetter");
   env.broker.send(["b"], {}, "deadLetter");
-  await simulateCrashes(env, 5, ["注文"]);
+  await simulateCrashes(env, 1, ["注文"]);
   const [result] = await Promise.all([env.start().consumer.replay(), advanceSeconds(5)]);
   expect(result).toEqual({ replayed: 1, failed: 1, parked: 0, kept: 0 });
   env.expectDeadLetters(["CRASHED"]);
