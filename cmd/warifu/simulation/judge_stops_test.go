@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 // This file decides what the end of a worker excuses. A queue worker that shuts down parks each outcome that
@@ -76,8 +78,9 @@ func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 		return false
 	case r.unprotected, r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace): // the latter was abandoned
 		return false
-	case r.outcome == succeeded:
-		return from == source || from == parking
+	case r.outcome == succeeded: // if a clock jump has expired the record, the message has left as too old before the stop
+		tooOld := func(d deadLetter) bool { return d.reason == consumer.ReasonTooOld && r.to <= d.at && d.at <= drain.to }
+		return (from == source || from == parking) && !slices.ContainsFunc(h.deadLetters, tooOld)
 	case slices.ContainsFunc(h.deadLetters, func(d deadLetter) bool { return r.to <= d.at && d.at <= drain.to }):
 		return false
 	}
