@@ -299,7 +299,8 @@ func (r *loopTest) start() {
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	result := make(chan error, 1)
-	go func() { result <- r.consumer.Run(ctx) }()
+	worker := r.consumer // a second start replaces r.consumer
+	go func() { result <- worker.Run(ctx) }()
 	r.stop = sync.OnceValue(func() error { cancel(); return <-result })
 	r.Cleanup(func() {
 		for _ = r.stop(); r.consumer.Stats().Abandoned > 0; {
