@@ -128,9 +128,12 @@ func TestHungHandlersDoNotProlongIsolation(t *testing.T) {
 		r.delayClaims()
 		r.send("hung", "hung1", "hung2", "hung3", "hung4", "a")
 		r.start()
-		elapse(time.Second)
+		elapse(time.Second) // a new worker's first takeovers wait for the parked copies
+		elapse(time.Second) // so that "b" arrives during the isolation, and does not race with its start
 		r.send("b")
-		elapse(15 * time.Second)
+		elapse(time.Second)
+		r.wantEffects()
+		elapse(14 * time.Second)
 		r.wantEffects("a", "b")
 	})
 }
