@@ -1,16 +1,21 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
 	"github.com/warifu/warifu/api/gen/warifu/v1/warifuv1connect"
+	"github.com/warifu/warifu/storage/storagetest"
 )
 
 // planned wraps a request in the PlannedChange field of its type.
@@ -50,8 +55,13 @@ func numbered(n int, request func(name string) proto.Message) (all []proto.Messa
 	return all
 }
 
+// With the race detector on a busy machine, the largest dry run outlasts the call timeout. A fake clock does not advance meanwhile.
 func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, checkDependentChanges)
+}
+
+func checkDependentChanges(t *testing.T) {
 	const (
 		invalid      = warifuv1.Reason_REASON_INVALID_FIELD
 		precondition = warifuv1.Reason_REASON_PRECONDITION
@@ -91,6 +101,25 @@ func TestDryRunChecksEachChangeAfterTheEarlierOnes(t *testing.T) {
 			t.Errorf("%s: got %v, want %v for change %d", name, refused, c.want, len(all)-1)
 		}
 	}
+}
+
+// The timeout passes while the change is checked, so the read of its result from the draft fails.
+func TestDryRunThatTimesOutReportsNothingAsApplied(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		in := newInstallation(t)
+		in.createTenant("acme", nil)
+		in.injectFaults(func(ctx context.Context, _ storagetest.Call) storagetest.Fault {
+			<-ctx.Done()
+			return storagetest.Fault{}
+		})
+		change := &warifuv1.PutConsumerRequest{Tenant: "acme", Name: "pay", Policy: &warifuv1.ConsumerPolicy{RedeliveryWindow: durationpb.New(time.Hour)}}
+		req := &warifuv1.DryRunChangesRequest{Reason: "a test", Changes: []*warifuv1.PlannedChange{planned(change)}}
+		_, err := warifuv1connect.NewDryRunServiceClient(in.connectClient("platform")).DryRunChanges(t.Context(), req)
+		if info := errorInfo(t, err); info.GetReason() != warifuv1.Reason_REASON_STORE_UNAVAILABLE || !info.GetNotApplied() {
+			t.Errorf("got %v (%v), want STORE_UNAVAILABLE and nothing applied", info, err)
+		}
+	})
 }
 
 func TestDryRunLeavesNoTraceInTheServersCache(t *testing.T) {

@@ -220,8 +220,11 @@ func Internal(cause error) *Fault {
 
 const internalMessage = "internal error; the change may or may not have been applied; retry with the same attempt ID and report the request ID"
 
-// ForRead returns f with a message that suits a call without side effects.
+// ForRead returns f as it suits a call without side effects, which cannot have applied anything.
 func (f *Fault) ForRead() *Fault {
+	if f.Reason == warifuv1.Reason_REASON_OUTCOME_UNKNOWN { // a dry run uses the handlers of real changes
+		return New(warifuv1.Reason_REASON_STORE_UNAVAILABLE, "the call failed or timed out, and changed nothing; retry later").WithCause(f.cause)
+	}
 	if f.Message != internalMessage {
 		return f
 	}
