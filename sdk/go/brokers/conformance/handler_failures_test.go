@@ -179,7 +179,7 @@ func TestMessageThatCrashesAnInboxWorkerIsDeadLettered(t *testing.T) {
 }
 
 // superviseCrashes sends a message that kills its worker, among healthy ones. It restarts the worker
-// until all are acknowledged.
+// until all are acknowledged and the dead letter exists.
 func (s *scenario) superviseCrashes() {
 	const crashesMax = 8
 	s.sendRounds(1)
@@ -193,7 +193,8 @@ func (s *scenario) superviseCrashes() {
 			}
 			w = s.startWorker("")
 		}
-		return len(missing(s.messages, s.ledger("settled", ""))) == 0
+		// A superseded parked copy counts as settled, although its successor has yet to kill a worker.
+		return len(missing(s.messages, s.ledger("settled", ""))) == 0 && s.deadLetters() >= len(s.bad)
 	})
 }
 
