@@ -19,6 +19,7 @@ func TestInboxSQLPassesThePortabilityRules(t *testing.T) {
 			for i := range f.statements {
 				f.statements[i].schema = schemaOf(files)
 			}
+			f.base = "attempts/" + f.base // a file of the same name in the inbox's directory is not its twin
 			files = append(files, f)
 		}
 	}
