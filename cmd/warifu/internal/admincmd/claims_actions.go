@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -201,7 +200,7 @@ func (c *claimActionCommand) printConsequences(rec *warifuv1.ClaimRecord) {
 	switch {
 	case rec.GetFailed():
 		output.Row(c.sys.Stderr, "- the attempt has failed, and may have done part of the work")
-	case rec.GetState() == warifuv1.State_STATE_IN_PROGRESS && rec.GetLeaseUntil().AsTime().Before(time.Now()):
+	case rec.GetState() == warifuv1.State_STATE_IN_PROGRESS && rec.GetLeaseUntil().AsTime().Before(c.sys.Now()):
 		output.Row(c.sys.Stderr, fmt.Sprintf("- the lease expired at %s without a report; its worker may have done part of the work", output.Time(rec.GetLeaseUntil())))
 	case rec.GetState() == warifuv1.State_STATE_IN_PROGRESS:
 		output.Row(c.sys.Stderr, fmt.Sprintf("- a worker holds the lease until %s; it may still do the work, but cannot complete the claim after this change",
