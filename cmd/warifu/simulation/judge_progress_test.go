@@ -16,8 +16,6 @@ const (
 	maxAttempts = 5
 	// killsPerEvent is three crashes and the last try.
 	killsPerEvent = 4
-	// pauseEvents is how many events must fail, with no success between them, before failures stop counting.
-	pauseEvents = 3
 )
 
 func (l *ledger) judgeProgress(v *verdict, h *history) {
@@ -110,37 +108,13 @@ func (l *ledger) addTo(t *tally, g *grant) {
 		}
 	case g.due == claim.Never:
 		*t = tally{givenUp: true}
-	case r == nil, t.unknown == 0 && !r.effect, slices.Contains(r.history.retried, g.fence), g.inReplay(), l.mayBeOutage(r):
+	case r == nil, t.unknown == 0 && !r.effect, slices.Contains(r.history.retried, g.fence), g.inReplay():
 		*t = tally{}
 	case r.outcome == failed && r.effect && !r.cancelled && r.to < l.stopped(r.process):
 		*t = tally{unknown: t.unknown + 1}
 	default:
 		*t = tally{unknown: t.unknown}
 	}
-}
-
-// mayBeOutage reports whether the loop may take the run's failure for an outage, which restarts the schedule.
-func (l *ledger) mayBeOutage(r *run) bool {
-	if r.unavailable {
-		return true
-	}
-	lastSuccess, lastFailures := time.Duration(0), map[*history]time.Duration{}
-	for _, other := range l.runsOn[r.process] {
-		switch {
-		case other.to > r.to:
-		case other.outcome == succeeded && other.to < r.to-faultMemory: // the loop learns of a success only with its completion
-			lastSuccess = max(lastSuccess, other.to)
-		case other.outcome != succeeded:
-			lastFailures[other.history] = max(lastFailures[other.history], other.to)
-		}
-	}
-	events := 0
-	for _, at := range lastFailures {
-		if at >= lastSuccess-faultMemory {
-			events++
-		}
-	}
-	return events >= pauseEvents
 }
 
 // judgeRun checks that the event's progress allowed the run of a grant.

@@ -32,12 +32,13 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"five too soon":              {unattended, func(y *story) { y.fails(5, m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"five, across a clock step":  {"", func(y *story) { y.fails(4, m).stepsClock().fails(1, m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"six unknown outcomes":       {scheduled, func(y *story) { y.fails(6, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
-		"six, during a pause":        {"", func(y *story) { y.fails(1, m).inPause().fails(5, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
 		"run before it is due":       {scheduled, func(y *story) { y.fails(1, m).wait(-s).succeeds() }},
 		"run after it was given up":  {scheduled, func(y *story) { y.fails(5, 15*m).givesUp().succeeds() }},
 		"sent after it was given up": {"", func(y *story) { y.fails(5, 15*m).givesUp().sentAgain().succeeds() }},
 
 		"stop without parking":           {reported, func(y *story) { y.stops(nil) }},
+		"stop after the record expired":  {"", func(y *story) { y.stepsClock().stops(nil).expires() }},
+		"stop after a harmless step":     {reported, func(y *story) { y.stepsClock().stops(nil) }},
 		"stop with a lossy broker":       {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
 		"stop after one try to park":     {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
 		"stop with a large message":      {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},
@@ -152,17 +153,12 @@ func (y *story) givesUp() *story {
 	return y
 }
 
-// inPause lets other events fail on the latest run's worker.
-func (y *story) inPause() *story {
-	r := y.latestRun()
-	for range pauseEvents {
-		y.runsOn[r.process] = append(y.runsOn[r.process], &run{span: r.span, history: &history{}, outcome: failed})
-	}
-	return y
-}
-
 func (y *story) dies(reason consumer.Reason) {
 	y.h.deadLetters = []deadLetter{{at: y.clock, reason: reason}}
+}
+
+func (y *story) expires() {
+	y.h.deadLetters = []deadLetter{{at: y.clock, age: y.h.service.retention(), reason: consumer.ReasonTooOld}}
 }
 
 // stops adds a successful run whose worker is cut off from Warifu, and shuts down in 29 s.

@@ -78,13 +78,24 @@ func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 		return false
 	case r.unprotected, r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace): // the latter was abandoned
 		return false
-	case r.outcome == succeeded: // if a clock jump has expired the record, the message has left as too old before the stop
-		tooOld := func(d deadLetter) bool { return d.reason == consumer.ReasonTooOld && r.to <= d.at && d.at <= drain.to }
-		return (from == source || from == parking) && !slices.ContainsFunc(h.deadLetters, tooOld)
+	case l.expiredByClockStep(r, drain.to):
+		return false
+	case r.outcome == succeeded:
+		return from == source || from == parking
 	case slices.ContainsFunc(h.deadLetters, func(d deadLetter) bool { return r.to <= d.at && d.at <= drain.to }):
 		return false
 	}
 	return from == source && h.key == "" || from == parking
+}
+
+// expiredByClockStep reports whether a clock step has removed the run's record by the given time. The server then refuses
+// the outcome for good. The event is too old afterwards, or gets a new record.
+func (l *ledger) expiredByClockStep(r *run, at time.Duration) bool {
+	h := r.history
+	tooOld := func(d deadLetter) bool { return d.reason == consumer.ReasonTooOld && d.at >= r.from }
+	next := slices.IndexFunc(h.records, func(s recordState) bool { return s.fence > r.fence })
+	gone := next < 0 && slices.ContainsFunc(h.deadLetters, tooOld) || next >= 0 && h.records[next].first
+	return gone && slices.ContainsFunc(l.clockSteps, span{r.granted(), at}.overlaps)
 }
 
 // explainHandover decides why the store lacked a run's outcome at the given time, although its worker had to park it.

@@ -32,7 +32,6 @@ type ledger struct {
 	wrongClocks []span
 	clockSteps  []span // wrong clocks, and hosts that wake from sleep
 	storeFull   []span
-	runsOn      map[*process][]*run
 	pauses      map[*host][]span
 	processes   map[string]*process
 	policies    map[*service][]*policySpan
@@ -113,7 +112,6 @@ type run struct {
 	observed    bool          // its worker runs every handler, and only reports to Warifu
 	attempt     string        // empty behind the proxy
 	cancelled   bool          // its context ended before it did
-	unavailable bool          // it reported an outage of its database
 	timedOut    bool          // the handler timeout was the cause
 	leaseLost   time.Duration // when its client reported that, or 0
 	// fence is 0 for an unprotected run, unless the store had granted it and the response was lost.
@@ -142,7 +140,7 @@ func newLedger(p *plan, trueTime func() time.Time) *ledger {
 		start: time.Now(), trueTime: trueTime, byName: map[string]*history{}, byKey: map[recordKey]*history{},
 		policies: map[*service][]*policySpan{}, drains: map[*process]time.Duration{}, exits: map[*process]time.Duration{},
 		processes: map[string]*process{}, starts: map[*process]time.Duration{}, graceful: map[*process]bool{},
-		pauses: map[*host][]span{}, runsOn: map[*process][]*run{},
+		pauses: map[*host][]span{},
 	}
 	for _, e := range p.events {
 		l.byName[e.name] = &history{
@@ -227,7 +225,6 @@ func (l *ledger) begin(e *event, p *process, fence int64, attempt string) (r *ru
 		r.unprotected = fence == 0 && !r.observed
 		r.started, r.reconciled = l.trueTime(), never
 		earlier, h.runs = len(h.runs), append(h.runs, r)
-		l.runsOn[p] = append(l.runsOn[p], r)
 	})
 	return r, earlier
 }

@@ -122,7 +122,6 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	}
 	if p.service.entry == viaQueue && p.sim.databaseDown.active() {
 		result = failed
-		ledger.locked(func() { r.unavailable = p.service.marksUnavailable })
 		return false, errDatabase
 	}
 	if fails && e.failure == hangs {

@@ -63,8 +63,9 @@ type Config struct {
 	// then grows slowly for the rest of a retry period. Default: 1 s.
 	RetryDelay time.Duration
 	// MaxPause limits how long the loop pauses when every event fails, which suggests an outage.
-	// Failures during a pause do not count towards MaxAttempts. If MaxPause is negative, only
-	// [Unavailable] errors cause a pause. Default: 60 times RetryDelay per failed event.
+	// Failures during a pause do not count, but for those that MaxAttempts limits within a retry
+	// period. If MaxPause is negative, only [Unavailable] errors cause a pause. Default: 60 times
+	// RetryDelay per failed event.
 	MaxPause time.Duration
 	// HandlerTimeout limits one run of a [Service] or [Inbox] handler. Exceeding it counts as a
 	// failure. The loop cancels the handler's context, and abandons a handler that ignores the

@@ -113,7 +113,9 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Paused, in.Accepted = j.place.paused, j.accepted.Load()
 	in.Behind = j.place.turn != nil && !j.place.keyUnknown && !isClosed(j.place.turn)
 	in.Superseded, in.Finished = j.lineage.superseded(), j.finished != nil && (!in.Revoked || j.settings.CopiesRevoked)
-	in.Outage = j.trail.InPause || j.detector.pause.Load() != nil // the pause may have ended just now
+	pause := j.detector.pause.Load()
+	in.Outage = j.trail.InPause || pause != nil // the pause may have ended just now
+	in.StillFailing = pause != nil && in.Now.Sub(pause.failedAt) < delivery.RetryDelayMax
 	in.Crowded = j.cause != nil && j.window.crowded(j)
 	in.Fresh = j.handlerRuns.Load() < int64(freshRuns*j.cfg.Concurrency) && j.stats.received.Load() < freshDeliveries
 	in.Unreported = j.unreported != nil

@@ -25,6 +25,7 @@ type detector struct {
 type pause struct {
 	resumed  chan struct{}
 	interval time.Duration // between probes
+	failedAt time.Time     // of the latest probe
 	cause    error
 }
 
@@ -52,9 +53,9 @@ func (d *detector) step(t *outage.Trail, in outage.Input, cause error) {
 		d.pause.Store(nil)
 		close(p.resumed)
 	case d.state.Interval > 0 && p == nil:
-		d.pause.Store(&pause{make(chan struct{}), d.state.Interval, cause})
+		d.pause.Store(&pause{make(chan struct{}), d.state.Interval, in.Now, cause})
 	case d.state.Interval > 0 && t.InPause:
-		d.pause.Store(&pause{p.resumed, d.state.Interval, cause})
+		d.pause.Store(&pause{p.resumed, d.state.Interval, in.Now, cause})
 	}
 }
 

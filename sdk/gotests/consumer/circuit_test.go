@@ -15,7 +15,7 @@ import (
 const forever = 1000 * time.Hour
 
 // When many events fail in a row, the loop assumes that the handler's dependency is down. It then
-// pauses and probes, and does not count the failures against the messages.
+// pauses and probes, and does not count the failures against the messages. With a retry period, an unknown outcome still counts.
 
 func handlerFailedReasons(n int) []consumer.Reason {
 	return slices.Repeat([]consumer.Reason{consumer.ReasonHandlerFailed}, n)
@@ -29,7 +29,7 @@ func TestHandlerOutageDeadLettersNothing(t *testing.T) {
 	}{
 		"retryable":               {err: warifu.Retryable(errHandler), outage: time.Minute, events: 300},
 		"long":                    {err: warifu.Retryable(errHandler), outage: 8 * time.Minute, events: 300},
-		"unknown outcome":         {err: errHandler, outage: 4 * time.Minute, events: 30},
+		"unknown outcome":         {err: errHandler, outage: 4 * time.Minute, events: 30, attempts: 5},
 		"one attempt":             {err: warifu.Retryable(errHandler), outage: time.Minute, events: 30, attempts: 1},
 		"unavailable, one event":  {err: consumer.Unavailable(errHandler), outage: 5 * time.Minute, events: 1},
 		"unavailable, few events": {err: consumer.Unavailable(errHandler), outage: 8 * time.Minute, events: 4},

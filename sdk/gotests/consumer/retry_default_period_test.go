@@ -5,11 +5,15 @@
 package consumer_test
 
 import (
+	"context"
+	"maps"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/consumer"
 )
 
 // The loop retries a failing message for an hour by default. After a Retryable error, the delay grows
@@ -61,6 +65,91 @@ func TestRunsThatMayHaveHadAnEffectAreSpreadOverThePeriod(t *testing.T) {
 		// The loop logs this line for an event that it suspects of a crash.
 		if r.countLogLines("runs alone") > 0 {
 			r.Error("a failure counted as a crash")
+		}
+	})
+}
+
+// countUnknownOutcomes makes the handler return the errors of fail. The returned function gives the most errors with an
+// unknown outcome that one event has had.
+func (r *loopTest) countUnknownOutcomes(fail func(run int) error) (most func() int) {
+	var mu sync.Mutex
+	runs, unknown := map[string]int{}, map[string]int{"": 0}
+	r.beforeEffect = func(_ context.Context, m *consumer.Message) error {
+		mu.Lock()
+		defer mu.Unlock()
+		runs[m.ID]++
+		err := fail(runs[m.ID])
+		if err != nil && !warifu.IsRetryable(err) {
+			unknown[m.ID]++
+		}
+		return err
+	}
+	return func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Max(slices.Collect(maps.Values(unknown)))
+	}
+}
+
+// Each of these runs may repeat an effect, so neither a pause nor a reported outage adds any.
+func TestOutagesAddNoRunsWithAnUnknownOutcome(t *testing.T) {
+	for name, c := range map[string]struct {
+		events           int
+		ordered, reports bool // reports: every second run reports an outage
+	}{
+		"pause":           {events: 4},
+		"pause, ordered":  {events: 4, ordered: true},
+		"reported outage": {events: 1, reports: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				most := r.countUnknownOutcomes(func(run int) error {
+					if c.reports && run%2 == 0 {
+						return consumer.Unavailable(errHandler)
+					}
+					return errHandler
+				})
+				for _, id := range numberedIDs("e", c.events) {
+					if c.ordered {
+						r.sendKeyed(id, id)
+					} else {
+						r.send(id)
+					}
+				}
+				r.start()
+				elapse(59 * time.Minute)
+				r.wantDeadLetterCount(0)
+				elapse(11 * time.Minute)
+				r.wantDeadLetterCount(c.events)
+				if got := most(); got != 5 {
+					r.Errorf("an event had %d unknown outcomes, want 5", got)
+				}
+			})
+		})
+	}
+}
+
+// While new events keep failing, the earlier ones keep their last run for the end of the outage.
+func TestOutageThatOutlastsThePeriodDeadLettersNothing(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		const events, interval = 100, 45 * time.Second
+		end := time.Now().Add((events - 2) * interval)
+		most := r.countUnknownOutcomes(func(int) error {
+			if time.Now().Before(end) {
+				return errHandler
+			}
+			return nil
+		})
+		r.start()
+		for _, id := range numberedIDs("e", events) {
+			r.send(id)
+			elapse(interval)
+		}
+		elapse(time.Hour)
+		r.wantEffects(numberedIDs("e", events)...)
+		r.wantDeadLetterCount(0)
+		if got := most(); got > 4 {
+			r.Errorf("an event had %d unknown outcomes before its success, want at most 4", got)
 		}
 	})
 }

@@ -62,6 +62,9 @@ var mutants = []mutant{
 	{"save-does-not-release", "storage/claim/progress.go", "s.Release && rec.State != Released", "false"},
 	{"schedule-not-shared", "sdk/go/internal/delivery/deferred.go", "s := m.in.Schedule", "s := m.Schedule"},
 
+	// An outage.
+	{"outage-excuses-unknown", "sdk/go/internal/delivery/schedule.go", "bool { return p.RetryPeriod > 0 }", "bool { return false }"},
+
 	// A stop.
 	{"completion-not-parked", "sdk/go/internal/delivery/give_up.go", "case m.in.Finished && m.copyable:", "case false:"},
 

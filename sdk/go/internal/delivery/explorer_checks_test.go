@@ -70,6 +70,8 @@ func checkProgress(p *Policy, before *simulation, in *Input, after *simulation, 
 		return "a parked copy drops the shared progress"
 	case e.Kind == Claim && in.Kind != Resolved && !e.Gate.Restart && s.Schedule.Next.After(in.Now) && s.Schedule.OnRecord && !e.FailClosed:
 		return "a run that is not due may be unprotected"
+	case in.Costly && p.RetryPeriod > 0 && s.Phase == Saving && s.failure.kind == excused:
+		return "a run that may have had an effect does not count"
 	case awaitsReport && e.Kind != Save && s.Phase != CheckingOutage:
 		return "a failure is not reported, and will look like a crash"
 	case e.Kind == DeadLetter && s.Copy.Reason == crashed && in.Kind == Deferred && in.Crashes <= 3 && !before.state.lastTry:

@@ -64,7 +64,7 @@ func choices(inputs ...string) (all []choice) {
 }
 
 var (
-	afterWait  = choices("elapsed", "elapsed superseded", "elapsed outage", "interrupted")
+	afterWait  = choices("elapsed", "elapsed superseded", "elapsed outage", "elapsed outage still-failing", "interrupted")
 	afterCopy  = choices("confirmed", "errored", "too-large", "too-large portable", "interrupted")
 	afterClaim = choices("accepted ran applied", "accepted", "in-progress", "in-doubt", "restored", "mismatch", "too-old", "invalid", "no-id",
 		"misconfigured", "undecided", "unavailable", "outdated", "interrupted",
@@ -73,7 +73,7 @@ var (
 		"deferred attempt=1 delay=5s", "deferred attempt=1 delay=1800s",
 		"undecided ran applied", "undecided ran applied finished", "undecided outcome-unknown", "failed ran counts",
 		"permanent ran gated attempt=1", "failed ran gated attempt=1 counts", "failed ran gated attempt=1 counts costly outcome-unknown",
-		"failed ran gated attempt=1 outage", "failed ran gated attempt=1 costly at-fault", "unavailable ran gated attempt=1 crowded")
+		"failed ran gated attempt=1 outage", "failed ran gated attempt=1 outage costly", "unavailable ran gated attempt=1 crowded")
 
 	inputsAfterEffect = map[EffectKind][]choice{
 		Read: choices("identified copyable", "identified copyable ordered", "identified", "skipped", "no-id copyable", "misconfigured",

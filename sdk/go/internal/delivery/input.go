@@ -97,17 +97,18 @@ type Situation struct {
 	Now    time.Time
 	Random float64 // in [0, 1)
 
-	Stopping   bool
-	Cancelled  bool // the drain is over, so handlers must end
-	Revoked    bool // the broker has taken the message back
-	Behind     bool // its order key is known, and an earlier message has it
-	Finished   bool // the worker has a completion of the event that neither Warifu nor the message has, and can copy the message
-	Unreported bool // the record has not confirmed a failure of this message
-	Superseded bool // the broker has confirmed a later copy of this parked message
-	Paused     bool // this delivery has paused fetching
-	Outage     bool // the outage detector has paused the worker
-	Crowded    bool // so many messages wait that the worker would soon stop fetching
-	Fresh      bool // the worker has started recently, perhaps after a crash
+	Stopping     bool
+	Cancelled    bool // the drain is over, so handlers must end
+	Revoked      bool // the broker has taken the message back
+	Behind       bool // its order key is known, and an earlier message has it
+	Finished     bool // the worker has a completion of the event that neither Warifu nor the message has, and can copy the message
+	Unreported   bool // the record has not confirmed a failure of this message
+	Superseded   bool // the broker has confirmed a later copy of this parked message
+	Paused       bool // this delivery has paused fetching
+	Outage       bool // the outage detector has paused the worker
+	StillFailing bool // that pause lasts, and a run has failed within RetryDelayMax
+	Crowded      bool // so many messages wait that the worker would soon stop fetching
+	Fresh        bool // the worker has started recently, perhaps after a crash
 
 	Accepted int64 // the worker's count of accepted events
 }

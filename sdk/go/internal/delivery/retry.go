@@ -61,9 +61,7 @@ func (m *machine) joinSchedule() {
 }
 
 func (m *machine) countFailure(counts bool) {
-	// A bad message must not use other events' outages to run more often than MaxAttempts.
-	mustCount := m.policy.RetryPeriod > 0 && m.failure.atFault && m.failure.costly
-	if !counts && !mustCount {
+	if !counts && !(m.failure.costly && m.policy.limitsCostlyRuns()) {
 		m.excuseFailure()
 		return
 	}
@@ -77,7 +75,8 @@ func (m *machine) countFailure(counts bool) {
 }
 
 func (m *machine) excuseFailure() {
-	if !m.failure.atFault { // the earlier failures were probably the start of this outage
+	binding := m.failure.atFault || m.Schedule.Costly > 0 && m.policy.limitsCostlyRuns()
+	if !binding { // the earlier failures were probably the start of this outage
 		m.Schedule = Schedule{}
 	}
 	m.signal(LogExcusedFailure | Yield)
@@ -131,6 +130,19 @@ func (m *machine) retryIn(delay time.Duration) {
 	default:
 		m.waitForRun(delay)
 	}
+}
+
+// claimOrOutwait keeps an event's last costly run for the end of an outage, as long as other events test it.
+func (m *machine) claimOrOutwait() {
+	last := m.policy.limitsCostlyRuns() && m.Schedule.Costly >= max(m.policy.MaxAttempts-1, 1)
+	mayRun := !m.early() && m.in.Kind != Resolved && m.completion == none
+	if last && mayRun && m.in.StillFailing {
+		m.resumeFetching()
+		m.signal(Yield)
+		m.waitForRun(RetryDelayMax)
+		return
+	}
+	m.claim()
 }
 
 // awaitSchedule waits for the next run. For a long wait, it parks the message if the order allows that.

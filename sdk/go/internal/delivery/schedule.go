@@ -32,6 +32,10 @@ type Schedule struct {
 	OnRecord bool
 }
 
+// limitsCostlyRuns reports whether costly failures count even during an outage, since each may repeat an effect. Without a
+// period to spread them over, a brief outage would use them all up.
+func (p *Policy) limitsCostlyRuns() bool { return p.RetryPeriod > 0 }
+
 // costlyRunAt returns how far into the period a run comes after this many costly failures. Each comes four
 // times as late as the one before, and the last one ends the period.
 func (p *Policy) costlyRunAt(failures int) time.Duration {

@@ -76,7 +76,7 @@ func (m *machine) afterWait() {
 	case m.Phase == Delayed:
 		m.start()
 	case m.Phase == Backoff:
-		m.claim()
+		m.claimOrOutwait()
 	default:
 		m.publish()
 	}
@@ -148,7 +148,7 @@ func (m *machine) start() {
 		m.awaitSchedule()
 		return
 	}
-	m.claim()
+	m.claimOrOutwait()
 }
 
 func (m *machine) finish(kind EffectKind) {

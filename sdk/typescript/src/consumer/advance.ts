@@ -2,7 +2,7 @@
 
 import { messageOf } from "../encoding/text.js";
 import { ConfigError } from "./broker.js";
-import { settleTimeMs } from "./delivery/delays.js";
+import { retryDelayMaxMs, settleTimeMs } from "./delivery/delays.js";
 import type { Effect, Signal } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { step } from "./delivery/step.js";
@@ -18,8 +18,9 @@ const freshDeliveries = 10_000;
 
 export function advance(job: Job, input: Input): Effect {
   const { loop, place } = job;
+  const now = Date.now();
   const stepped = step(loop.rules, job.state, input, {
-    now: Date.now(),
+    now,
     random: Math.random(),
     stopping: loop.stopped(),
     cancelled: loop.abort.signal.aborted,
@@ -30,6 +31,7 @@ export function advance(job: Job, input: Input): Effect {
     superseded: isSuperseded(job),
     paused: job.paused,
     outage: loop.detector.pause !== undefined || job.trail.inPause === true, // the pause may have ended just now
+    stillFailing: now - (loop.detector.pause?.failedAt ?? 0) < retryDelayMaxMs,
     crowded: job.window.crowded(job),
     fresh: loop.handlerRuns < freshRuns * loop.settings.concurrency && loop.stats.received < freshDeliveries,
     accepted: loop.accepted(),

@@ -70,7 +70,8 @@ export interface ConsumerOptions {
   /** The backoff after the first failure. It doubles up to one minute, and then grows slowly in a retry period. Default: 1 s. */
   readonly retryDelayMs?: number;
   /**
-   * When every event fails, the loop assumes an outage and pauses, without counting the failures towards `maxAttempts`.
+   * When every event fails, the loop assumes an outage and pauses. Failures then do not count, but for those that
+   * `maxAttempts` limits within a retry period.
    * This option limits that pause. With 0, the loop pauses only for `unavailable` errors. Default: 60 times
    * `retryDelayMs` for each event that has failed.
    */

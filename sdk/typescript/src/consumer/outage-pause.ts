@@ -8,6 +8,8 @@ export interface Pause {
   readonly resumed: AbortController;
   /** The time between probes. */
   intervalMs: number;
+  /** When the latest probe failed, by `Date.now`. */
+  failedAt: number;
   cause: unknown;
 }
 
@@ -35,7 +37,7 @@ export class Detector {
       this.pause?.resumed.abort();
       this.pause = undefined;
     } else if (trail.inPause) {
-      this.pause = Object.assign(this.pause ?? { resumed: new AbortController() }, { intervalMs, cause });
+      this.pause = Object.assign(this.pause ?? { resumed: new AbortController() }, { intervalMs, failedAt: Date.now(), cause });
     }
     return trail;
   }

@@ -11,7 +11,7 @@ beforeEach(() => void vi.useFakeTimers());
 test.each([
   ["retryable", retryable("down"), 60, 300, {}],
   ["long", retryable("down"), 400, 300, {}],
-  ["unknown outcome", new Error("down"), 240, 30, {}],
+  ["unknown outcome", new Error("down"), 240, 30, { maxAttempts: 5 }],
   ["one attempt", retryable("down"), 60, 30, { maxAttempts: 1 }],
   ["unavailable, one event", unavailable("down"), 300, 1, {}],
   ["unavailable, few events", unavailable("down"), 480, 4, {}],
@@ -71,4 +71,24 @@ test("an outage at the end of a burst dead-letters nothing", async () => {
   env.start();
   await advanceSeconds(60);
   env.expectDeliveredAckedReleased(16, 1, 0);
+});
+
+// Each run with an unknown outcome may repeat an effect, so a pause adds none. The outage outlasts the retry period.
+test("while new events keep failing, the earlier ones keep their last run for the end of the outage", async () => {
+  const [ids, end, failures] = [numberedIds("e", 20), Date.now() + 18 * 45_000, new Map<string, number>()];
+  const env = setupConsumer(({ id }) => {
+    if (Date.now() >= end) return;
+    failures.set(id, (failures.get(id) ?? 0) + 1);
+    throw new Error("down");
+  });
+  env.broker.expires = false;
+  env.start({ retryPeriodMs: 600_000 });
+  for (const id of ids) {
+    env.broker.send([id]);
+    await advanceSeconds(45);
+  }
+  await advanceSeconds(600);
+  env.expectEffects(ids);
+  env.expectDeadLetters([]);
+  expect(Math.max(...failures.values())).toBe(4);
 });

@@ -62,7 +62,7 @@ function describeSchedule(schedule: Schedule): string {
 const noFields = {
   delayMs: 0, ordered: false, copyable: false, attempt: 0, crashes: 0, ageMs: 0, givenUp: false, at: 0, ran: false, gated: false,
   applied: false, outcomeUnknown: false, costly: false, counts: false, atFault: false, unreachable: false, portable: false,
-  behind: false, superseded: false, outage: false, crowded: false, fresh: false, accepted: 0, random: 1,
+  behind: false, superseded: false, outage: false, stillFailing: false, crowded: false, fresh: false, accepted: 0, random: 1,
 };
 
 export class DeliveryTrace {

@@ -120,6 +120,8 @@ export interface Situation {
   readonly paused: boolean;
   /** The outage detector has paused the worker. */
   readonly outage: boolean;
+  /** That pause lasts, and a run has failed within `retryDelayMaxMs`. */
+  readonly stillFailing: boolean;
   /** So many messages wait that the worker would soon stop fetching. */
   readonly crowded: boolean;
   /** The worker has started recently, perhaps after a crash. */

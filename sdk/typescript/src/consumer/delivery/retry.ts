@@ -1,11 +1,12 @@
 /** Decides what follows a handler's error. */
 
+import { claim, isEarly } from "./claim.js";
 import { keepsPlace, mayPark, park } from "./copy.js";
 import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
-import { emptySchedule, isExhausted, type Schedule, withFailure } from "./schedule.js";
+import { emptySchedule, isExhausted, limitsCostlyRuns, type Schedule, withFailure } from "./schedule.js";
 import type { FailureKind } from "./state.js";
 
 /** The longest wait for which the worker keeps a message that it could park. */
@@ -48,10 +49,7 @@ export function recordedSchedule({ policy, input: { schedule = emptySchedule, gi
 
 export function countFailure(m: Machine, counts: boolean): Effect {
   const { policy, state, worker } = m;
-  const { costly, atFault } = state.failure;
-  // A bad message must not use other events' outages to run more often than `maxAttempts`.
-  const mustCount = policy.retryPeriodMs > 0 && atFault && costly;
-  if (!counts && !mustCount) return excuseFailure(m);
+  if (!counts && !(state.failure.costly && limitsCostlyRuns(policy))) return excuseFailure(m);
   state.schedule = withFailure(state.schedule, policy, state.failure, worker);
   if (isExhausted(state.schedule, policy, worker.now)) return save(m, "final");
   m.signal("log-failure");
@@ -59,7 +57,8 @@ export function countFailure(m: Machine, counts: boolean): Effect {
 }
 
 function excuseFailure(m: Machine): Effect {
-  if (!m.state.failure.atFault) m.state.schedule = emptySchedule; // the earlier failures were probably the start of this outage
+  const binding = m.state.failure.atFault || (m.state.schedule.costly > 0 && limitsCostlyRuns(m.policy));
+  if (!binding) m.state.schedule = emptySchedule; // the earlier failures were probably the start of this outage
   m.signal("log-excused-failure", "yield");
   return save(m, "excused");
 }
@@ -101,6 +100,17 @@ function retryIn(m: Machine, delayMs: number): Effect {
 
 function waitForRun(m: Machine, delayMs: number): Effect {
   return m.await("backoff", { kind: "wait", delayMs, watched: keepsPlace(m) });
+}
+
+/** Keeps an event's last costly run for the end of an outage, as long as other events test it. */
+export function claimOrOutwait(m: Machine): Effect {
+  const { policy, state } = m;
+  const last = limitsCostlyRuns(policy) && state.schedule.costly >= Math.max(policy.maxAttempts - 1, 1);
+  const mayRun = !isEarly(m) && m.input.kind !== "resolved" && state.completion === "none";
+  if (!(last && mayRun && m.worker.stillFailing)) return claim(m);
+  m.resumeFetching();
+  m.signal("yield");
+  return waitForRun(m, retryDelayMaxMs);
 }
 
 /** Waits for the next run. For a long wait, it parks the message if the order allows that. */

@@ -46,6 +46,14 @@ interface Failure {
   readonly costly: boolean;
 }
 
+/**
+ * Whether costly failures count even during an outage, since each may repeat an effect. Without a period to spread them over, a
+ * brief outage would use them all up.
+ */
+export function limitsCostlyRuns(policy: RetryPolicy): boolean {
+  return policy.retryPeriodMs > 0;
+}
+
 /** Returns how much of a run's lateness extends the period. An outage or a missing worker must not use it up. */
 function overdueMs(lateMs: number): number {
   return lateMs > latenessIgnoredMs ? lateMs : 0;
