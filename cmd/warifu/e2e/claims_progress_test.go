@@ -42,8 +42,9 @@ func TestClaimsCommandsShowAndClearProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	claim("expired", time.Second, 0)
 	claim("crashed", time.Second, 0)
-	claim("crashed", time.Minute, 1)
+	claim("crashed", time.Minute, 1) // waits until both leases have expired
 	election := "warifu/crash/" + strings.Repeat("a0", 32) + "/active"
 	claim(election, time.Minute, 0)
 
@@ -60,6 +61,8 @@ func TestClaimsCommandsShowAndClearProgress(t *testing.T) {
 	f.warifu("claims", "get", "loop", election).Want(t, exit.OK, election, "")
 	f.warifu("claims", "get", "loop", election, "--tenant", "dev", "--api-key-file", f.path(operatorKeyFile)).Want(t, exit.OK, election, "")
 
+	f.warifu("claims", "retry", "loop", "expired", "--dry-run").Want(t, exit.OK, "", "without a report")
+	f.warifu("claims", "retry", "loop", "crashed", "--dry-run").Want(t, exit.OK, "", "a worker holds the lease")
 	f.warifu("claims", "retry", "loop", "given-up", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "clears the event's crashes")
 	f.warifu("claims", "retry", "loop", "given-up", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "no schedule to clear")
 	f.warifu("claims", "retry", "loop", "failed", "--reason", "fixed", "--yes").Want(t, exit.OK, "RELEASED", "the attempt has failed")
