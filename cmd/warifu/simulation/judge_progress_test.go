@@ -57,9 +57,9 @@ func (l *ledger) judgeCrashCounts(v *verdict, h *history, grants []*grant) {
 }
 
 // owesReport is false for a success, which judgeRepeats covers. It is also false if the worker failed open and then
-// had an effect: it never learned of its grant, and may not release it.
+// had an effect or timed out: it never learned of its grant, and may not release it.
 func (g *grant) owesReport() bool {
-	return g.run == nil || g.run.outcome != succeeded && !(g.run.unprotected && g.run.effect)
+	return g.run == nil || g.run.outcome != succeeded && !(g.run.unprotected && (g.run.effect || g.run.timedOut))
 }
 
 // crashedOut reports whether enough consecutive grants for a dead letter had expired without a report by the given time.

@@ -26,6 +26,7 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"dead letter in spite of a report": {unattended, func(y *story) { y.kills(2, m).fails(1, m).kills(2, m).dies(consumer.ReasonCrashed) }},
 		"the record counts an old crash":   {reported, func(y *story) { y.kills(1, m).fails(1, m).runs(succeeded, true).latest().crashes = 1 }},
 		"a failure under a hidden grant":   {"", func(y *story) { y.failsOpen().wait(m).succeeds() }},
+		"a timeout under a hidden grant":   {"", func(y *story) { y.failsOpen().timesOut().wait(m).succeeds() }},
 		"an unreported failure":            {reported, func(y *story) { y.runs(failed, false).wait(m).succeeds() }},
 
 		"five unknown outcomes":      {"", func(y *story) { y.fails(5, 15*m).givesUp().dies(consumer.ReasonHandlerFailed) }},
@@ -140,6 +141,12 @@ func (y *story) failsOpen() *story {
 	r := y.runs(failed, true).latestRun()
 	r.unprotected, r.reconciled, y.h.service.openAtStart = true, r.to, true
 	y.faults = append(y.faults, &faultSpan{span: span{r.from - time.Minute, r.from}, hosts: []*host{r.process.host}, severity: outage})
+	return y
+}
+
+func (y *story) timesOut() *story {
+	r := y.latestRun()
+	r.effect, r.timedOut = false, true
 	return y
 }
 

@@ -14,7 +14,7 @@ const (
 	// A timeline shows logs and faults this close to a handler run of its event.
 	logContext    = 45 * time.Second
 	faultContext  = 3 * time.Minute
-	timelineLines = 150
+	timelineLines = 3000 // a replay may not fail again, so the first timeline must have the cause
 )
 
 var numbers = regexp.MustCompile(`\d+`)
