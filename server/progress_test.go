@@ -125,7 +125,8 @@ func TestEventThatWasGivenUpRunsOnlyAfterARestart(t *testing.T) {
 	if res := r.claimWithGate("shop", gate, decisionDeferred); !res.GetProgress().GetGivenUp() || res.GetRetryAfter() != nil {
 		t.Errorf("got %v, want given_up and no retry_after", res)
 	}
-	wantProgress(t, r.claimWithGate("shop", &warifuv1.Gate{Restart: true}, decisionGranted), nil)
+	r.claimWithGate("shop", &warifuv1.Gate{Restart: true, ExpectedAttempt: 2}, decisionDeferred)
+	wantProgress(t, r.claimWithGate("shop", &warifuv1.Gate{Restart: true, ExpectedAttempt: 1}, decisionGranted), nil)
 }
 
 // Clients of release 0.2.0 send no gate, and do not know DEFERRED.

@@ -41,7 +41,7 @@ func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion
 	}
 	r.RecoverFence, r.Observed, r.HasAlternative = s.recoverFence, s.observed, s.hasAlternative
 	if r.Gate = nil; s.gate != nil {
-		i.gate.CrashesMax, i.gate.Restart = s.gate.CrashesMax, s.gate.Restart
+		i.gate.CrashesMax, i.gate.Restart, i.gate.ExpectedAttempt = s.gate.CrashesMax, s.gate.Restart, s.gate.ExpectedAttempt
 		r.Gate = &i.gate
 	}
 	if !e.Time.IsZero() {

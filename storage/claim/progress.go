@@ -29,6 +29,12 @@ type Gate struct {
 	CrashesMax uint32
 	// Restart accepts any progress. The grant starts with no crashes and no schedule.
 	Restart bool
+	// ExpectedAttempt, unless it is 0, limits Restart to the progress that the grant with this number has left.
+	ExpectedAttempt uint32
+}
+
+func (g *Gate) restarts(rec *Record) bool {
+	return g.Restart && (g.ExpectedAttempt == 0 || g.ExpectedAttempt == rec.Attempt)
 }
 
 // Standing is an event's progress as a claim sees it. It has durations, because the caller's clock differs.
@@ -88,7 +94,7 @@ func takeOverStep(rec *Record, r *Request, now Time) Step {
 	if r.Gate == nil || r.Record != nil {
 		return step
 	}
-	if r.Gate.Restart {
+	if r.Gate.restarts(rec) {
 		step.Swap.Progress = nil
 		return step
 	}

@@ -24,6 +24,10 @@ func accepting(crashes uint32) func(*Request) {
 }
 func restarting(r *Request) { r.Gate = &Gate{Restart: true} }
 
+func restartingAfter(attempt uint32) func(*Request) {
+	return func(r *Request) { r.Gate = &Gate{Restart: true, ExpectedAttempt: attempt} }
+}
+
 func TestGateDecidesATakeover(t *testing.T) {
 	t.Parallel()
 	var (
@@ -70,6 +74,8 @@ func TestGateDecidesATakeover(t *testing.T) {
 		"failed, own, with a result":  {failed, claimBy(ownAttempt, withResult(resultSold)), leaseEnd, Granted, Progress{}},
 		"given up":                    {givenUp, other(accepting(9)), expiry - 1, Deferred, Progress{}},
 		"given up, restarted":         {givenUp, other(restarting), t0 + 1, Granted, Progress{}},
+		"restart of what was seen":    {givenUp, other(restartingAfter(1)), t0 + 1, Granted, Progress{}},
+		"restart of an earlier grant": {with(givenUp, second), other(restartingAfter(1)), t0 + 1, Deferred, Progress{}},
 		"given up, expired":           {givenUp, other(accepting(0)), expiry, Granted, Progress{}},
 		"retried by an operator":      {with(live, released, progressOf(Progress{Reported: 1})), other(accepting(0)), t0 + 1, Granted, Progress{}},
 		"clock was ahead":             {with(live, released, progressOf(ahead)), other(accepting(0)), t0, Granted, Progress{At: dayAhead}},

@@ -101,7 +101,7 @@ func (h *historyRun) drawRequest(t *rapid.T, k claim.Key) claim.Request {
 	return r
 }
 
-var historyGates = []*claim.Gate{nil, {}, {CrashesMax: 1}, nil, {Restart: true}}
+var historyGates = []*claim.Gate{nil, {}, {CrashesMax: 1}, nil, {Restart: true}, {Restart: true, ExpectedAttempt: 2}}
 
 var historyCallers = []claim.Caller{{}, {KeyID: "a"}, {KeyID: "b", Worker: "w\u00f6rker", TraceID: claim.TraceID{1}}}
 

@@ -162,6 +162,29 @@ func TestDeadLetterThatIsSentAgainRuns(t *testing.T) {
 	}
 }
 
+// All duplicates see that the event is given up before the first has run. What they have seen must not cover that run's failure too.
+func TestDuplicatesThatAreSentAgainShareOneRun(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		var runs atomic.Int32
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			runs.Add(1)
+			time.Sleep(time.Second)
+			return consumer.Permanent(errHandler)
+		}
+		r.cfg.Handler = consumer.Service(r.client, r.handle, warifu.WithWait(10*time.Second)) // each claim outlasts that run
+		r.delayClaims()
+		r.send("a")
+		r.start()
+		elapse(time.Minute)
+		r.send("a", "a", "a", "a")
+		elapse(time.Minute)
+		r.wantDeadLetterCount(5)
+		if got := runs.Load(); got != 2 {
+			r.Errorf("%d runs, want the first and one more", got)
+		}
+	})
+}
+
 // Without a delivery count, only its header tells the dead letter from a redelivery of what has killed the worker.
 func TestDeadLetterThatIsMovedToTheSourceRunsAtOnce(t *testing.T) {
 	runWithEachHandler(t, func(r *loopTest) {

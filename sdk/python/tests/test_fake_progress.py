@@ -32,6 +32,10 @@ HISTORIES = {
     "late release": [("Claim", SHORT), EXPIRE, ("Release", {}), CLAIM],
     "resent save": [CLAIM, save(**LATER), save(giveUp=True, release=True), CLAIM, ("Release", {}), CLAIM, ("Claim", {})],
     "restart": [CLAIM, save(**LATER, giveUp=True, release=True), CLAIM, ("Claim", RESTART)],
+    "restart of one attempt": [
+        CLAIM, save(giveUp=True, release=True), ("Claim", {"gate": {"restart": True, "expectedAttempt": 2}}),
+        ("Claim", {"gate": {"restart": True, "expectedAttempt": 1}}),
+    ],
     "stale save": [CLAIM, ("Save", {"failure": {}, "fence": "9"}), ("Save", {"failure": {}, "attemptId": str(uuid4())})],
     "completion": [CLAIM, save(**LATER), ("Complete", {"completion": DONE}), save(release=True), ("Release", {}), CLAIM],
     "recorded result": [CLAIM, save(giveUp=True, release=True), ("Claim", GATE | {"record": DONE})],

@@ -31,7 +31,7 @@ func (v *Validator) gate(m *warifuv1.Gate) *claim.Gate {
 	if m == nil {
 		return nil
 	}
-	gate := claim.Gate{CrashesMax: m.GetCrashesMax(), Restart: m.GetRestart()}
+	gate := claim.Gate{CrashesMax: m.GetCrashesMax(), Restart: m.GetRestart(), ExpectedAttempt: m.GetExpectedAttempt()}
 	if gate == zeroGate {
 		return &zeroGate
 	}

@@ -1192,9 +1192,12 @@ type Gate struct {
 	CrashesMax uint32 `protobuf:"varint,1,opt,name=crashes_max,json=crashesMax,proto3" json:"crashes_max,omitempty"`
 	// If true, the claim accepts any progress, and its grant starts with no crashes and no
 	// schedule. A replay of a dead letter sets this.
-	Restart       bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restart bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
+	// If set, restart applies only while this is the number of the record's latest grant. Pass the
+	// attempt of the progress that you have seen, or duplicates drop each other's progress.
+	ExpectedAttempt uint32 `protobuf:"varint,3,opt,name=expected_attempt,json=expectedAttempt,proto3" json:"expected_attempt,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Gate) Reset() {
@@ -1239,6 +1242,13 @@ func (x *Gate) GetRestart() bool {
 		return x.Restart
 	}
 	return false
+}
+
+func (x *Gate) GetExpectedAttempt() uint32 {
+	if x != nil {
+		return x.ExpectedAttempt
+	}
+	return 0
 }
 
 // Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
@@ -4076,11 +4086,12 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\v_event_timeB\b\n" +
 	"\x06_leaseB\a\n" +
 	"\x05_waitB\x14\n" +
-	"\x12_redelivery_window\"A\n" +
+	"\x12_redelivery_window\"l\n" +
 	"\x04Gate\x12\x1f\n" +
 	"\vcrashes_max\x18\x01 \x01(\rR\n" +
 	"crashesMax\x12\x18\n" +
-	"\arestart\x18\x02 \x01(\bR\arestart\"\xcc\x01\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\x12)\n" +
+	"\x10expected_attempt\x18\x03 \x01(\rR\x0fexpectedAttempt\"\xcc\x01\n" +
 	"\bProgress\x12\x18\n" +
 	"\acrashes\x18\x01 \x01(\rR\acrashes\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +

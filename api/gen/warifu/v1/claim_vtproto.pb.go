@@ -459,6 +459,11 @@ func (m *Gate) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ExpectedAttempt != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ExpectedAttempt))
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.Restart {
 		i--
 		if m.Restart {
@@ -1815,6 +1820,9 @@ func (m *Gate) SizeVT() (n int) {
 	}
 	if m.Restart {
 		n += 2
+	}
+	if m.ExpectedAttempt != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ExpectedAttempt))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3762,6 +3770,25 @@ func (m *Gate) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.Restart = bool(v != 0)
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ExpectedAttempt", wireType)
+			}
+			m.ExpectedAttempt = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ExpectedAttempt |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

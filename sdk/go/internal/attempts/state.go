@@ -38,7 +38,7 @@ func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond 
 
 // begin starts an attempt if the progress passes the gate, and reports whether it has.
 func (s *state) begin(gate *progress.Claim, now int64) bool {
-	if gate.Restart {
+	if gate.Restart && (gate.ExpectedAttempt == 0 || int64(gate.ExpectedAttempt) == s.attempt) {
 		*s = state{attempt: s.attempt}
 	}
 	gate.Found = s.progress(now)

@@ -28,6 +28,7 @@ type rowVectors struct {
 		rowCase
 		CrashesMax uint32 `json:"crashes_max"`
 		Restart    bool
+		Expected   uint32 `json:"expected_attempt"`
 		Found      struct {
 			Crashes, Attempt uint32
 			AgeMs            int64 `json:"age_ms"`
@@ -71,7 +72,7 @@ func TestGateMatchesTheSharedVectors(t *testing.T) {
 	t.Parallel()
 	v := readVectors(t)
 	for _, c := range v.Begin {
-		gate := progress.Claim{CrashesMax: c.CrashesMax, Restart: c.Restart}
+		gate := progress.Claim{CrashesMax: c.CrashesMax, Restart: c.Restart, ExpectedAttempt: c.Expected}
 		c.check(t, func(s *state) bool { return s.begin(&gate, v.Now) })
 		want := progress.Progress{
 			Crashes: c.Found.Crashes, Attempt: c.Found.Attempt, Age: millis(c.Found.AgeMs),

@@ -5,12 +5,13 @@ package delivery
 
 func (m *machine) afterDeferral() {
 	m.Attempt = m.in.Attempt
+	restart := Gate{Restart: true, ExpectedAttempt: m.in.Attempt} // a duplicate may restart the event first
 	switch {
 	case m.restartsReplay():
-		m.claimThrough(Gate{Restart: true})
+		m.claimThrough(restart)
 	case m.in.GivenUp && m.sentAgain():
 		m.Schedule = m.recordedSchedule()
-		m.claimThrough(Gate{Restart: true})
+		m.claimThrough(restart)
 	case m.in.GivenUp:
 		m.deadLetter(handlerFailed)
 	case m.in.Delay > 0, m.in.Crashes == 0:

@@ -1,6 +1,10 @@
 package delivery
 
-import "time"
+import (
+	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/progress"
+)
 
 // Effects is what the runner must do after a step: first the signals, and then Next.
 type Effects struct {
@@ -29,11 +33,8 @@ type Effect struct {
 	GiveUp bool
 }
 
-// Gate is the progress that a claim accepts. The zero value accepts a run that is due, and no crash.
-type Gate struct {
-	CrashesMax uint32
-	Restart    bool // accept any progress, and drop it
-}
+// Gate is the progress that a claim accepts.
+type Gate = progress.Gate
 
 // Isolation is how far an attempt keeps other handlers out.
 type Isolation uint8

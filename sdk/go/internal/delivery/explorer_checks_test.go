@@ -66,6 +66,8 @@ func checkProgress(p *Policy, before *simulation, in *Input, after *simulation, 
 		return "a last try comes before its time"
 	case e.Gate.CrashesMax > 3 && (s.Origin != Source || in.Age == 0):
 		return "a duplicate gets its own last try"
+	case e.Gate.Restart && e.Gate.ExpectedAttempt != in.Attempt:
+		return "a restart may drop progress that the delivery has not seen"
 	case e.Gate.Restart && s.Origin == Parking:
 		return "a parked copy drops the shared progress"
 	case e.Kind == Claim && in.Kind != Resolved && !e.Gate.Restart && s.Schedule.Next.After(in.Now) && s.Schedule.OnRecord && !e.FailClosed:

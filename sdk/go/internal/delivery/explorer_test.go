@@ -101,7 +101,7 @@ func (w *simulation) possible(in *Input) bool {
 		return (in.Kind == Interrupted) == (w.revoked && w.state.Copy.Purpose != ForCompletion)
 	case Claim:
 		gate := w.effect.Gate
-		passes := gate.Restart || in.Crashes <= gate.CrashesMax && in.Delay == 0 && !in.GivenUp
+		passes := gate.Restart && in.Attempt == gate.ExpectedAttempt || in.Crashes <= gate.CrashesMax && in.Delay == 0 && !in.GivenUp
 		return in.Kind != Deferred || !passes
 	case Wait, AwaitProbe, CheckIDs:
 	default:

@@ -146,7 +146,7 @@ func describe(s *State, effects *Effects) string {
 func describeEffect(s *State, e *Effect) string {
 	text := effectNames[e.Kind] + wordIf(durationText(e.Delay), e.Delay != 0) + wordIf("watched", e.Watched)
 	text += wordIf(isolationNames[e.Isolation], e.Isolation != Shared) + wordIf(fmt.Sprint("crashes-max=", e.Gate.CrashesMax), e.Gate.CrashesMax > 0)
-	text += wordIf("restart", e.Gate.Restart) + wordIf("fail-closed", e.FailClosed) + wordIf("counted", e.Counted) + wordIf("give-up", e.GiveUp)
+	text += wordIf(fmt.Sprint("restart=", e.Gate.ExpectedAttempt), e.Gate.Restart) + wordIf("fail-closed", e.FailClosed) + wordIf("counted", e.Counted) + wordIf("give-up", e.GiveUp)
 	if e.Kind == Save && s.Schedule.OnRecord {
 		return text + describeSchedule(&s.Schedule)
 	}

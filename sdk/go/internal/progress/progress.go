@@ -4,12 +4,19 @@ package progress
 
 import "time"
 
-// Claim is the part of a claim that concerns progress. The caller sets the gate, and the store the rest.
-type Claim struct {
-	// CrashesMax is the most crashes that the claim accepts. It also accepts only a run that is due.
+// Gate is the progress that a claim accepts. The zero value accepts a run that is due, and no crash.
+type Gate struct {
+	// CrashesMax is the most crashes that the claim accepts.
 	CrashesMax uint32
 	// Restart accepts any progress, and drops it.
 	Restart bool
+	// ExpectedAttempt, unless it is 0, limits Restart to the progress that the grant with this number has left.
+	ExpectedAttempt uint32
+}
+
+// Claim is the part of a claim that concerns progress. The caller sets Gate and FailClosed, and the store the rest.
+type Claim struct {
+	Gate
 	// FailClosed forbids an unprotected run.
 	FailClosed bool
 

@@ -31,9 +31,9 @@ class Progress:
     def with_crash(self, at: float) -> Self:
         return replace(self, crashes=self.crashes + 1, at=at)
 
-    def past(self, gate: Message, now: float) -> Progress | None:
+    def past(self, gate: Message, attempt: int, now: float) -> Progress | None:
         """Returns the progress that a takeover stores, or None if the gate defers it."""
-        if gate.get("restart", False):
+        if gate.get("restart", False) and gate.get("expectedAttempt", 0) in (0, attempt):
             return Progress()
         if self.crashes > gate.get("crashesMax", 0) or self._due_in(now) > 0:
             return None

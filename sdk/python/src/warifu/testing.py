@@ -138,7 +138,7 @@ class FakeWarifu:
             return {"decision": "IN_DOUBT", "doubt": {"fence": str(record.fence), "age": "inf"}}
         if "gate" in request.fields and "record" not in request.fields:
             now = time.monotonic()
-            progress = record.standing.past(request.child("gate"), now)
+            progress = record.standing.past(request.child("gate"), record.attempt, now)
             if progress is None:
                 return {"decision": "DEFERRED", "progress": record.standing.message(record.attempt, now)}
             record.progress = progress

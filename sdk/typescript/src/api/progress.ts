@@ -10,6 +10,8 @@ export interface Gate {
   readonly crashesMax: number;
   /** It accepts any progress, and drops it. */
   readonly restart: boolean;
+  /** Unless it is 0, it limits `restart` to the progress that the grant with this number has left. */
+  readonly expectedAttempt: number;
   /** It forbids an unprotected run. */
   readonly failClosed: boolean;
 }

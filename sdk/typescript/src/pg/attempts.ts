@@ -53,7 +53,8 @@ export function progressOf({ crashes, attempt, at, notBefore, note }: Attempts, 
  * `withdrawn` changes the row.
  */
 export function begin(stored: Attempts, gate: Gate, now: number): { found: Progress; row?: Attempts } {
-  const row = gate.restart ? { ...empty, attempt: stored.attempt } : stored;
+  const restarts = gate.restart && (gate.expectedAttempt === 0 || gate.expectedAttempt === stored.attempt);
+  const row = restarts ? { ...empty, attempt: stored.attempt } : stored;
   const found = progressOf(row, now);
   if (found.crashes > gate.crashesMax || found.dueInMs > 0 || found.givenUp) return { found };
   const attempt = row.attempt + 1;

@@ -9,7 +9,7 @@ import { advanceSeconds, type setupConsumer } from "./setup.js";
 
 type Env = ReturnType<typeof setupConsumer>;
 
-const anyCrashes: Gate = { crashesMax: 1000, restart: false, failClosed: true };
+const anyCrashes: Gate = { crashesMax: 1000, restart: false, expectedAttempt: 0, failClosed: true };
 
 /** Takes a grant as the loop does, and leaves its lease to expire without a report. */
 async function crash(env: Env, id: string, recovery?: Recovery) {

@@ -37,8 +37,8 @@ function describe({ state, signals = [], next }: Stepped): string {
 
 function describeEffect({ copy, schedule, attempt }: State, effect: Effect): string {
   if (effect.kind === "claim") {
-    const { isolation, crashesMax, restart, failClosed, counted } = effect;
-    const gate = [crashesMax > 0 && `crashes-max=${crashesMax}`, restart && "restart", failClosed && "fail-closed"];
+    const { isolation, crashesMax, restart, expectedAttempt, failClosed, counted } = effect;
+    const gate = [crashesMax > 0 && `crashes-max=${crashesMax}`, restart && `restart=${expectedAttempt}`, failClosed && "fail-closed"];
     return join(["claim", isolation !== "shared" && isolation, ...gate, counted && "counted"]);
   }
   if (effect.kind === "save") return join(["save", effect.giveUp && "give-up", schedule.onRecord && describeSchedule(schedule)]);

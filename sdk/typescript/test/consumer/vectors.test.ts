@@ -78,13 +78,13 @@ interface RowCase {
 }
 const sideRows = JSON.parse(read("side-rows.json")) as {
   now: number;
-  begin: (RowCase & { crashes_max: number; restart: boolean; found: unknown })[];
+  begin: (RowCase & { crashes_max: number; restart: boolean; expected_attempt?: number; found: unknown })[];
   fail: (RowCase & { attempt: number; due: number; give_up: boolean; note: string })[];
 };
 const stored = (row: Attempts | undefined) => (row ? { crashes: row.crashes, text: encodeAttempts(row) } : null);
 
 test.each(sideRows.begin)("an inbox begins an attempt: $name", (c) => {
-  const gate = { crashesMax: c.crashes_max, restart: c.restart, failClosed: false };
+  const gate = { crashesMax: c.crashes_max, restart: c.restart, expectedAttempt: c.expected_attempt ?? 0, failClosed: false };
   const { found: { ageMs, dueInMs, givenUp, ...rest }, row } = begin(decodeAttempts(c.crashes, c.text), gate, sideRows.now);
   expect({ ...rest, age_ms: ageMs, due_in_ms: dueInMs, given_up: givenUp }).toEqual(c.found);
   expect(stored(row)).toEqual(c.after);

@@ -30,7 +30,7 @@ type Gate = MessageInitShape<typeof GateSchema>;
 const attempt = fc.integer({ min: 1, max: 3 });
 const fence = fc.integer({ min: 0, max: 3 });
 const digests = fc.constantFrom<readonly string[]>(["a=1"], ["a=1"], ["a=1", "b=1"], ["b=1"], ["a=2"], []);
-const gate = fc.constantFrom<Gate>({}, {}, { crashesMax: 1 }, { restart: true });
+const gate = fc.constantFrom<Gate>({}, {}, { crashesMax: 1 }, { restart: true }, { restart: true, expectedAttempt: 1 });
 const failure = fc.record({
   dueIn: fc.constantFrom(seconds(0), seconds(600)), giveUp: fc.constantFrom(false, false, true),
   note: fc.constantFrom(bytes(""), bytes("n")), release: fc.constantFrom(true, true, false),

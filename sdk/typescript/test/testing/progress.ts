@@ -126,7 +126,8 @@ function scheduleTests(onBoth: OnBoth): void {
     expect([deferred.decision, deferred.retryAfter]).toEqual([Decision.DEFERRED, undefined]);
     expect(summaryOf(deferred.progress)).toEqual({ crashes: 0, attempt: 1, givenUp: true, note: "schedule" });
     expect((await s.rpc.lookup(event)).record?.progress?.givenUp).toBe(true);
-    const restarted = await gatedClaim(s, event, 2, { restart: true });
+    expect((await gatedClaim(s, event, 2, { restart: true, expectedAttempt: 2 })).decision).toBe(Decision.DEFERRED);
+    const restarted = await gatedClaim(s, event, 2, { restart: true, expectedAttempt: 1 });
     expect([restarted.decision, restarted.progress]).toEqual([Decision.GRANTED, undefined]);
   });
 }

@@ -13,7 +13,7 @@ const yieldAfterPauses = 3;
 /** The number of crashes after which an event waits for its last try. */
 export const parkAtCrashes = 3;
 
-const noCrashes: Gate = { crashesMax: 0, restart: false };
+export const noCrashes: Gate = { crashesMax: 0, restart: false, expectedAttempt: 0 };
 
 export function claim(m: Machine, gate = noCrashes): Effect {
   const { state, worker } = m;
@@ -22,8 +22,9 @@ export function claim(m: Machine, gate = noCrashes): Effect {
   const isolation = isolationOf(m, gate);
   if (isolation === "alone" || isolation === "last-try") m.signal("log-runs-alone");
   state.claimed = true;
-  const { crashesMax, restart } = gate;
-  return m.await("claiming", { kind: "claim", crashesMax, restart, isolation, failClosed: mustFailClosed(m), counted: mayHaveProgress(m) });
+  const { crashesMax, restart, expectedAttempt } = gate;
+  const [failClosed, counted] = [mustFailClosed(m), mayHaveProgress(m)];
+  return m.await("claiming", { kind: "claim", crashesMax, restart, expectedAttempt, isolation, failClosed, counted });
 }
 
 /** Returns how far a claim through the gate must keep other handlers out. */

@@ -6,7 +6,7 @@
  * deferred, which writes nothing, and `afterCrashes` decides.
  */
 
-import { claim, parkAtCrashes } from "./claim.js";
+import { claim, noCrashes, parkAtCrashes } from "./claim.js";
 import { park } from "./copy.js";
 import type { Effect } from "./effect.js";
 import { deadLetter } from "./give-up.js";
@@ -28,7 +28,7 @@ export function afterCrashes(m: Machine): Effect {
   // Healthy events look like the cause while something else keeps killing the worker, so the last try comes late.
   const untilLastTryMs = policy.retryPeriodMs - ageMs;
   if (crashes === parkAtCrashes && untilLastTryMs > 0) return awaitLastTry(m, untilLastTryMs);
-  return claim(m, { crashesMax: crashes, restart: false });
+  return claim(m, { ...noCrashes, crashesMax: crashes });
 }
 
 /** Parks even a message with an order key, which would otherwise block its key for the whole period. */

@@ -10,11 +10,10 @@ import { deadLetter } from "./give-up.js";
 import type { Machine } from "./machine.js";
 import { awaitSchedule, recordedSchedule } from "./retry.js";
 
-const restart: Gate = { crashesMax: 0, restart: true };
-
 export function afterDeferral(m: Machine): Effect {
   const { state, worker, input: { attempt = 0, crashes = 0, delayMs = 0, givenUp = false } } = m;
   state.attempt = attempt;
+  const restart: Gate = { crashesMax: 0, restart: true, expectedAttempt: attempt }; // a duplicate may restart the event first
   if (restartsReplay(m)) return claim(m, restart);
   if (givenUp && wasSentAgain(m)) {
     state.schedule = recordedSchedule(m);

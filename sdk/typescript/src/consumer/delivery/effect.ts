@@ -21,6 +21,8 @@ export interface Gate {
   readonly crashesMax: number;
   /** It accepts any progress, and drops it. */
   readonly restart: boolean;
+  /** Unless it is 0, it limits `restart` to the progress that the grant with this number has left. */
+  readonly expectedAttempt: number;
 }
 
 /** How far an attempt keeps other handlers out. */

@@ -9,6 +9,8 @@ export interface Gate {
   readonly crashesMax: number;
   /** Accepts any progress. The grant starts with no crashes and no schedule. */
   readonly restart: boolean;
+  /** Unless it is 0, it limits `restart` to the progress that the grant with this number has left. */
+  readonly expectedAttempt: number;
 }
 
 /** An event's progress as a claim sees it. It has durations, because the caller's clock differs. */
@@ -60,13 +62,17 @@ export function standingOf(entry: Entry, now: Micros): Standing {
   return { crashes, attempt: entry.attempt, age: now - at, dueIn: givenUp ? 0 : Math.max(0, notBefore - now), givenUp, note };
 }
 
-export function defers(gate: Gate, { crashes, dueIn, givenUp }: Standing): boolean {
-  return !gate.restart && (crashes > gate.crashesMax || dueIn > 0 || givenUp);
+function restarts({ restart, expectedAttempt }: Gate, attempt: number): boolean {
+  return restart && (expectedAttempt === 0 || expectedAttempt === attempt);
+}
+
+export function defers(gate: Gate, { crashes, attempt, dueIn, givenUp }: Standing): boolean {
+  return !restarts(gate, attempt) && (crashes > gate.crashesMax || dueIn > 0 || givenUp);
 }
 
 /** Returns the progress that a takeover stores once it has passed the gate. That grant is the run that was due. */
 export function progressPast(gate: Gate, found: Entry, now: Micros): Progress | undefined {
-  const progress = gate.restart ? undefined : progressAt(found, now);
+  const progress = restarts(gate, found.attempt) ? undefined : progressAt(found, now);
   if (progress?.at === undefined) return undefined; // no attempt has failed or crashed since the last retry
   return { ...progress, reported: 0, notBefore: undefined };
 }

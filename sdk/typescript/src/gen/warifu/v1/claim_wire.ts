@@ -163,20 +163,23 @@ export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): C
 export interface Gate {
   crashesMax: number;
   restart: boolean;
+  expectedAttempt: number;
 }
 
 export function writeGate(w: Writer, m: Partial<Gate>): void {
   w.int(8, m.crashesMax);
   w.flag(16, m.restart);
+  w.int(24, m.expectedAttempt);
 }
 
 export function readGate(r: Reader, end: number, from?: Gate): Gate {
-  const m: Gate = from ?? { crashesMax: 0, restart: false };
+  const m: Gate = from ?? { crashesMax: 0, restart: false, expectedAttempt: 0 };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
       case 8: m.crashesMax = r.uint(); break;
       case 16: m.restart = r.flag(); break;
+      case 24: m.expectedAttempt = r.uint(); break;
       default: r.skip(tag, end);
     }
   }
