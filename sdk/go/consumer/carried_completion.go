@@ -118,7 +118,8 @@ func (j *job) forgetCompletion() {
 	}
 }
 
-// carried returns the completion that this message or another copy of it has brought for e, or nil.
+// carried returns the completion that this message or another copy of it has brought for e's ID, or nil. During a rename,
+// it has another name of e's consumer. Only the server knows that, and it accepts a completion only on the record of its grant.
 func (a *attempt) carried(e *warifu.Event) (found *carriedCompletion) {
 	if j := a.job; j != nil {
 		a.update(func() {
@@ -126,7 +127,7 @@ func (a *attempt) carried(e *warifu.Event) (found *carriedCompletion) {
 			if other != nil && !slices.EqualFunc(other.digests, j.identity.Digests, sameDigest) {
 				other = nil
 			}
-			if c := cmp.Or(j.carried, other); c.isOf(e) {
+			if c := cmp.Or(j.carried, other); c != nil && c.event.EventID == e.ID {
 				found = c
 			}
 		})

@@ -116,7 +116,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 			return Attempt{Err: err}
 		}
 	}
-	if gate != nil && (carried != nil || h.finished.find(&e) != nil) {
+	if gate != nil && (carried.isOf(&e) || h.finished.find(&e) != nil) {
 		gate = nil // the grant only stores that completion
 	}
 	unreported := a.resendReport(ctx, h)
@@ -187,7 +187,7 @@ func (h *serviceHandler) handleGrant(ctx context.Context, a *attempt, e *warifu.
 
 // earlierCompletion returns that of a run that finished before the grant, on this worker or on one that has stopped.
 func (h *serviceHandler) earlierCompletion(a *attempt, e *warifu.Event, g *warifu.Grant) (warifu.Completion, bool) {
-	if carried := a.carried(e); carried != nil && g.Attempt > 1 { // attempt 1 belongs to a new record
+	if carried := a.carried(e); carried.isOf(e) && g.Attempt > 1 { // attempt 1 belongs to a new record
 		return carried.completion(), true
 	}
 	return h.finished.before(e, g)

@@ -96,6 +96,25 @@ func TestDuplicateThatOvertakesACarriedCompletionDoesNotRun(t *testing.T) {
 	})
 }
 
+// During a rename, the worker that has stopped used an alias of the consumer.
+func TestCompletionThatWasParkedUnderAnotherNameIsRecorded(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.stopInOutage(warifu.Completion{}, "a")
+		parked := await(r, r.broker.parking)
+		before, after, found := strings.Cut(parked.Headers[consumer.HeaderIdentity], "&of=orders+")
+		if !found {
+			r.Fatalf("headers = %v, want a completion", parked.Headers)
+		}
+		parked.Headers[consumer.HeaderIdentity] = before + "&of=old-orders+" + after
+		r.broker.parking <- parked
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a")
+		r.wantAllAckedWithDeadLetters()
+	})
+}
+
 // 150 copies that are due in the far future come before the one with the completion.
 func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {

@@ -43,7 +43,7 @@ export class AttemptClient {
     const carried = client.observing ? undefined : this.#carried(event);
     if (carried) await sendCompletion(client, event, carried, job.loop.abort.signal);
     // A grant that only stores a completion needs no gate.
-    const call = new Call(carried || this.hasFinished ? undefined : progress.gate, progress);
+    const call = new Call(carried?.event === keyOf(event) || this.hasFinished ? undefined : progress.gate, progress);
     const gated = { ...options, [loopCallKey]: call };
     let result: Result;
     try {
@@ -63,8 +63,8 @@ export class AttemptClient {
 
   async #underGrant(event: WarifuEvent, grant: Grant, lease: AbortSignal, run: Handler): Promise<Awaited<ReturnType<Handler>>> {
     if (grant.unprotected) return run(grant, lease);
-    const carried = grant.attempt > 1 && this.#carried(event); // attempt 1 belongs to a new record
-    if (carried) return completionOf(carried);
+    const carried = this.#carried(event);
+    if (carried?.event === keyOf(event) && grant.attempt > 1) return completionOf(carried); // attempt 1 belongs to a new record
     // A grant describes only the attempt before it. A release of an unused grant can hide an expired lease.
     const mayHideLapse = grant.attempt > 2 && !this.job.ran;
     const done = (await run(mayHideLapse ? { ...grant, takeover: "LEASE_LAPSED" } : grant, lease)) ?? {};
@@ -80,9 +80,12 @@ export class AttemptClient {
     else job.loop.finished.delete(job);
   }
 
-  /** Returns the completion that this message or another copy of it has brought. */
-  #carried(event: WarifuEvent): CarriedCompletion | undefined {
+  /**
+   * Returns the completion that this message or another copy of it has brought for the event's ID. During a rename, it has another
+   * name of the event's consumer. Only the server knows that, and it accepts a completion only on the record of its grant.
+   */
+  #carried({ id }: WarifuEvent): CarriedCompletion | undefined {
     const carried = this.job.carried ?? this.job.loop.carried.get(this.job);
-    return carried && carried.event === keyOf(event) ? carried : undefined;
+    return carried?.event.slice(carried.event.indexOf(" ") + 1) === id ? carried : undefined;
   }
 }

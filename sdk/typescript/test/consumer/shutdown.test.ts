@@ -42,6 +42,21 @@ test("a parked copy with a completion is acknowledged once its event is complete
   expect((await Promise.all([env.client.lookup("orders", "a"), advanceSeconds(1)]))[0].state).toBe("COMPLETED");
 });
 
+// During a rename, the worker that has stopped used an alias. The completion of another consumer's grant must count for nothing.
+test.each([["an alias", "orders", []], ["another consumer", "billing", ["a"]]])("a completion was parked under %s", async (_, grantedTo, effects) => {
+  const env = setupConsumer();
+  const digests = [{ scheme: "length", value: new Uint8Array(1) }];
+  const [result] = await Promise.all([env.client.claim({ consumer: grantedTo, id: "a", digests }), advanceSeconds(1)]);
+  if (result.decision !== "GRANTED") throw new Error(`the claim was ${result.decision}`);
+  const { attemptId, fence } = result.grant;
+  const identity = `id=a&digest=00.length&time=&copy=1f.1&done=${attemptId}.${fence}.SUCCEEDED&of=billing+a&result=&due=1`;
+  env.broker.send(["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking");
+  env.start();
+  await advanceSeconds(60);
+  env.expectEffects(effects);
+  env.expectDeliveredAckedReleased(1, 1, 0);
+});
+
 test("a shutdown records completions if the outage ends in time", async () => {
   const env = setupConsumer(() => sleep(2000));
   env.broker.send(["a"]);
