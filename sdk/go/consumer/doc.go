@@ -56,8 +56,8 @@
 // or an unknown outcome. The first success ends the pause, and so does [Config.MaxPause]. A run of
 // bad messages therefore delays later ones by about one RetryDelay each.
 //
-// With a retry period, a message whose run has timed out or may have had an effect is no probe. It keeps
-// its schedule, and its last run waits for as long as other events fail at least once a minute.
+// With a retry period, a message whose run has timed out or may have had an effect has few runs to
+// spare. It keeps its schedule, and is a probe only if no run has failed for a minute.
 //
 // When more than 256 messages wait, the loop parks further failed probes that have no order key. It
 // never parks ordered ones, so a run of more than 4,096 bad ordered messages waits for the pause to

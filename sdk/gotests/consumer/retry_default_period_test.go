@@ -129,27 +129,49 @@ func TestOutagesAddNoRunsWithAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// While new events keep failing, the earlier ones keep their last run for the end of the outage.
-func TestOutageThatOutlastsThePeriodDeadLettersNothing(t *testing.T) {
-	runLoopTest(t, func(r *loopTest) {
-		const events, interval = 100, 45 * time.Second
-		end := time.Now().Add((events - 2) * interval)
-		most := r.countUnknownOutcomes(func(int) error {
-			if time.Now().Before(end) {
-				return errHandler
-			}
-			return nil
+// While new events keep failing, the earlier ones keep their runs for the end of the outage. They then run soon.
+func TestRunsWithAnUnknownOutcomeWaitForTheEndOfAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		events           int
+		interval, within time.Duration // between events, and from the last event to the last effect
+		ordered          bool
+		deployAfter      int // events
+	}{
+		"longer than the period": {events: 100, interval: 45 * time.Second, within: 4 * time.Minute},
+		"with a deploy":          {events: 100, interval: 45 * time.Second, within: 4 * time.Minute, deployAfter: 90},
+		"order keys":             {events: 60, interval: 5 * time.Second, within: time.Minute, ordered: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.broker.deliveryLimit = 20
+				end := time.Now().Add(time.Duration(c.events-2) * c.interval)
+				most := r.countUnknownOutcomes(func(int) error {
+					if time.Now().Before(end) {
+						return errHandler
+					}
+					return nil
+				})
+				r.start()
+				for i, id := range numberedIDs("e", c.events) {
+					if c.ordered {
+						r.sendKeyed(id, id)
+					} else {
+						r.send(id)
+					}
+					if elapse(c.interval); i+1 == c.deployAfter {
+						if err := r.stop(); err != nil {
+							r.Fatal(err)
+						}
+						r.start()
+					}
+				}
+				elapse(c.within)
+				r.wantEffects(numberedIDs("e", c.events)...)
+				r.wantDeadLetterCount(0)
+				if got := most(); got > 2 {
+					r.Errorf("an event had %d unknown outcomes before its success, want at most 2", got)
+				}
+			})
 		})
-		r.start()
-		for _, id := range numberedIDs("e", events) {
-			r.send(id)
-			elapse(interval)
-		}
-		elapse(time.Hour)
-		r.wantEffects(numberedIDs("e", events)...)
-		r.wantDeadLetterCount(0)
-		if got := most(); got > 4 {
-			r.Errorf("an event had %d unknown outcomes before its success, want at most 4", got)
-		}
-	})
+	}
 }

@@ -132,17 +132,21 @@ func (m *machine) retryIn(delay time.Duration) {
 	}
 }
 
-// claimOrOutwait keeps an event's last costly run for the end of an outage, as long as other events test it.
+// claimOrOutwait keeps an event's few costly runs for the end of an outage, as long as other events test it.
 func (m *machine) claimOrOutwait() {
-	last := m.policy.limitsCostlyRuns() && m.Schedule.Costly >= max(m.policy.MaxAttempts-1, 1)
-	mayRun := !m.early() && m.in.Kind != Resolved && m.completion == none
-	if last && mayRun && m.in.StillFailing {
-		m.resumeFetching()
-		m.signal(Yield)
-		m.waitForRun(RetryDelayMax)
+	limited := m.Schedule.Costly > 0 && m.policy.limitsCostlyRuns()
+	hasNews := m.in.Kind == Resolved || m.in.Unreported || m.completion != none
+	if !limited || !m.in.StillFailing || hasNews {
+		m.claim()
 		return
 	}
-	m.claim()
+	recheck := PauseDelayMax
+	if m.mayPark() {
+		recheck = m.policy.ParkDelay
+	}
+	m.Schedule.Next = m.in.Now.Add(max(m.Schedule.Next.Sub(m.in.Now), recheck))
+	m.resumeFetching()
+	m.awaitSchedule()
 }
 
 // awaitSchedule waits for the next run. For a long wait, it parks the message if the order allows that.

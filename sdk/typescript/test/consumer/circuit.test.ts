@@ -74,7 +74,7 @@ test("an outage at the end of a burst dead-letters nothing", async () => {
 });
 
 // Each run with an unknown outcome may repeat an effect, so a pause adds none. The outage outlasts the retry period.
-test("while new events keep failing, the earlier ones keep their last run for the end of the outage", async () => {
+test("while new events keep failing, the earlier ones keep their runs for the end of the outage", async () => {
   const [ids, end, failures] = [numberedIds("e", 20), Date.now() + 18 * 45_000, new Map<string, number>()];
   const env = setupConsumer(({ id }) => {
     if (Date.now() >= end) return;
@@ -90,5 +90,5 @@ test("while new events keep failing, the earlier ones keep their last run for th
   await advanceSeconds(600);
   env.expectEffects(ids);
   env.expectDeadLetters([]);
-  expect(Math.max(...failures.values())).toBe(4);
+  expect(Math.max(...failures.values())).toBeLessThanOrEqual(3);
 });

@@ -1,6 +1,6 @@
 /** Decides what follows a handler's error. */
 
-import { claim, isEarly } from "./claim.js";
+import { claim } from "./claim.js";
 import { keepsPlace, mayPark, park } from "./copy.js";
 import { delay, pauseDelays, retryDelayMaxMs } from "./delays.js";
 import type { Effect } from "./effect.js";
@@ -102,15 +102,16 @@ function waitForRun(m: Machine, delayMs: number): Effect {
   return m.await("backoff", { kind: "wait", delayMs, watched: keepsPlace(m) });
 }
 
-/** Keeps an event's last costly run for the end of an outage, as long as other events test it. */
+/** Keeps an event's few costly runs for the end of an outage, as long as other events test it. */
 export function claimOrOutwait(m: Machine): Effect {
-  const { policy, state } = m;
-  const last = limitsCostlyRuns(policy) && state.schedule.costly >= Math.max(policy.maxAttempts - 1, 1);
-  const mayRun = !isEarly(m) && m.input.kind !== "resolved" && state.completion === "none";
-  if (!(last && mayRun && m.worker.stillFailing)) return claim(m);
+  const { policy, state, worker } = m;
+  const limited = state.schedule.costly > 0 && limitsCostlyRuns(policy);
+  const hasNews = m.input.kind === "resolved" || worker.unreported || state.completion !== "none";
+  if (!limited || !worker.stillFailing || hasNews) return claim(m);
+  const recheckMs = mayPark(m) ? policy.parkDelayMs : pauseDelays[1];
+  state.schedule = { ...state.schedule, next: Math.max(state.schedule.next, worker.now + recheckMs) };
   m.resumeFetching();
-  m.signal("yield");
-  return waitForRun(m, retryDelayMaxMs);
+  return awaitSchedule(m);
 }
 
 /** Waits for the next run. For a long wait, it parks the message if the order allows that. */
