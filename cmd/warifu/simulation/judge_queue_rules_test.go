@@ -40,6 +40,7 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"stop without parking":           {reported, func(y *story) { y.stops(nil) }},
 		"stop after the record expired":  {"", func(y *story) { y.stepsClock().stops(nil).expires() }},
 		"stop after a harmless step":     {reported, func(y *story) { y.stepsClock().stops(nil) }},
+		"stop after an abandoned run":    {"", func(y *story) { y.stops(nil).latestRun().from -= handlerTimeout + cancelGrace }},
 		"stop with a lossy broker":       {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
 		"stop after one try to park":     {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
 		"stop with a large message":      {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},

@@ -73,10 +73,12 @@ func (l *ledger) judgeStops(v *verdict, grants []*grant) {
 func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 	h, p, from := r.history, r.process, r.source().queue
 	drain := span{l.drainStart(p), l.exit(p)}
+	// The delivery has gone on without such a run, so the worker may have no message left to park.
+	abandoned := r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace, r.from+handlerTimeout+cancelGrace)
 	switch {
 	case !l.graceful[p], drain.to > at, slices.ContainsFunc(l.pauses[p.host], drain.overlaps):
 		return false
-	case r.unprotected, r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace): // the latter was abandoned
+	case r.unprotected, abandoned:
 		return false
 	case l.expiredByClockStep(r, drain.to):
 		return false
