@@ -40,7 +40,9 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"stop without parking":           {reported, func(y *story) { y.stops(nil) }},
 		"stop after the record expired":  {"", func(y *story) { y.stepsClock().stops(nil).expires() }},
 		"stop after a harmless step":     {reported, func(y *story) { y.stepsClock().stops(nil) }},
-		"stop after an abandoned run":    {"", func(y *story) { y.stops(nil).latestRun().from -= handlerTimeout + cancelGrace }},
+		"stop after an abandoned run":    {"", func(y *story) { y.stops(nil).hung(handlerTimeout) }},
+		"stop after a long run":          {reported, func(y *story) { y.stops(nil).hung(0) }},
+		"stop after failing open":        {"", func(y *story) { y.stops(nil).failsAndThenSucceedsUnprotected() }},
 		"stop with a lossy broker":       {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
 		"stop after one try to park":     {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
 		"stop with a large message":      {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},
@@ -163,6 +165,21 @@ func (y *story) givesUp() *story {
 
 func (y *story) dies(reason consumer.Reason) {
 	y.h.deadLetters = []deadLetter{{at: y.clock, reason: reason}}
+}
+
+// hung makes the latest run take five minutes, in a service with this handler timeout.
+func (y *story) hung(timeout time.Duration) {
+	y.latestRun().from -= 5 * time.Minute
+	y.h.service.handlerTimeout, y.h.logged = timeout, true
+}
+
+func (y *story) failsAndThenSucceedsUnprotected() {
+	first := y.latestRun()
+	second := *first
+	first.outcome, first.effect = failed, false
+	second.span, second.fence, second.attempt = span{first.to, first.to}, 0, "unprotected"
+	second.unprotected, second.reconciled = true, never
+	y.h.runs, y.h.service.openAtStart = append(y.h.runs, &second), true
 }
 
 func (y *story) expires() {

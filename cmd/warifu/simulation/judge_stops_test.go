@@ -74,7 +74,7 @@ func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 	h, p, from := r.history, r.process, r.source().queue
 	drain := span{l.drainStart(p), l.exit(p)}
 	// The delivery has gone on without such a run, so the worker may have no message left to park.
-	abandoned := r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace, r.from+handlerTimeout+cancelGrace)
+	abandoned := r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace, r.from+cmp.Or(h.service.handlerTimeout, never)+cancelGrace)
 	switch {
 	case !l.graceful[p], drain.to > at, slices.ContainsFunc(l.pauses[p.host], drain.overlaps):
 		return false
@@ -86,6 +86,10 @@ func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 		return from == source || from == parking
 	case slices.ContainsFunc(h.deadLetters, func(d deadLetter) bool { return r.to <= d.at && d.at <= drain.to }):
 		return false
+	case h.count(func(again *run) bool {
+		return again.unprotected && again.outcome == succeeded && again.process == p && again.from >= r.to
+	}) > 0:
+		return false // the message is acknowledged, and the journal has the outcome
 	}
 	return from == source && h.key == "" || from == parking
 }
