@@ -57,6 +57,7 @@ type message struct {
 	latest     *delivery
 	holder     *process
 	visibleAt  time.Time
+	copied     bool // the broker has stored a copy of it
 }
 
 // metadata is a delivered message's Raw.
@@ -224,7 +225,12 @@ func (r receipt) Ack(_ context.Context, result *warifu.Stored) error {
 	if result != nil {
 		r.sim.checkResult(r.m.event, result.Body)
 	}
-	return r.call(func() { r.remove(r.m) })
+	return r.call(func() {
+		if result == nil && r.m.queue == source && !r.m.copied { // a later copy can replace a parked one
+			r.sim.ledger.dropped(r.m)
+		}
+		r.remove(r.m)
+	})
 }
 
 // Forward copies the message to the parking queue or to the dead letters.
@@ -258,6 +264,7 @@ func (r receipt) forward(to consumer.Destination, headers map[string]string) err
 	}
 	reason := consumer.Reason(headers[consumer.HeaderReason])
 	return r.trapCopy(r.m.event, func() {
+		r.m.copied = true
 		switch {
 		case to == consumer.Parking:
 		case r.worker.wrongID && (reason == consumer.ReasonNoID || reason == ""):

@@ -53,6 +53,7 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"killed on both last deliveries": {"", func(y *story) { y.dropped(s, s) }},
 		"time to park a last delivery":   {noLoss, func(y *story) { y.dropped(s, 20*s) }},
 		"time to park the one before":    {noLoss, func(y *story) { y.dropped(20*s, s) }},
+		"a dropped duplicate":            {noLoss, func(y *story) { y.succeeds().h.dropped = true }},
 		"a record of the loop's own":     {noClutter, func(y *story) { y.succeeds().stored(&claim.Record{Key: claim.Key{EventID: "warifu/retry/1"}}) }},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -237,6 +237,8 @@ func judgeFences(v *verdict, h *history) {
 // judgeEnd checks that the event has finished, with an effect or as a dead letter.
 func (l *ledger) judgeEnd(v *verdict, h *history) {
 	switch {
+	case h.dropped: // a duplicate would hide the loss
+		v.add(noLoss, h, "a message was acknowledged without an outcome or a copy")
 	case h.unsettled > 0 || slices.ContainsFunc(h.runs, func(r *run) bool { return r.to == never }):
 		v.add(progress, h, "the event is unfinished long after the last fault")
 	case len(h.effects()) == 0 && len(h.deadLetters) == 0:

@@ -52,6 +52,11 @@ func (l *ledger) discarded(m *message) {
 	})
 }
 
+// dropped records that a worker has acknowledged a message that has neither an outcome nor a copy.
+func (l *ledger) dropped(m *message) {
+	l.record(m.event, fmt.Sprintf("message %d is acknowledged without an outcome or a copy", m.sequence), func(h *history) { h.dropped = true })
+}
+
 // handling records which delivery an attempt runs.
 func (l *ledger) handling(e *event, attempt string, d *delivery) {
 	l.locked(func() { l.byName[e.name].runFrom[attempt] = d })

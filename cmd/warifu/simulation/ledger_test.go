@@ -90,6 +90,7 @@ type history struct {
 	leftOrder          time.Duration        // when it was first dead-lettered, or parked because it had to be
 	findings           []string             // the attempt IDs that the server's problem reports name
 	replayed           bool                 // a wrong ID source made it a dead letter
+	dropped            bool                 // see ledger.dropped
 	logged             bool                 // a worker's log names the event
 }
 

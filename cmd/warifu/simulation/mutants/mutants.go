@@ -29,7 +29,7 @@ var mutants = []mutant{
 
 	// The second set. The judge was not tuned to it.
 	{"extension-not-stored", "storage/claim/transition.go", "min(dated.Add(t.Lease), next.HoldUntil))", "now)"},
-	{"hold-ignored", "storage/claim/decide.go", "case rec.Policy.Hold:", "case false:"},
+	{"hold-ignored", "server/tenant/consumer.go", "Hold: full.Hold, ", ""},
 	{"any-attempt-abandoned", "storage/claim/transition.go", "cur.AttemptID == t.Attempt && (", "("},
 	{"late-completion-refused", "storage/claim/transition.go", "case InProgress, InDoubt, Released:", "case InProgress, Released:"},
 	{"retryable-not-released", "sdk/go/do.go", "errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)", "err, true)"},
