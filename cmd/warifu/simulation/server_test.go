@@ -160,6 +160,11 @@ func (s tracedStore) InsertOrGet(ctx context.Context, reqs []claim.Request) ([]s
 	return s.trace(s.Store.InsertOrGet(ctx, reqs))
 }
 
+// Get can be the first to show a write whose server crashed just after the commit.
+func (s tracedStore) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, error) {
+	return s.trace(s.Store.Get(ctx, keys))
+}
+
 func (s tracedStore) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return s.trace(s.Store.Transition(ctx, ts))
 }
