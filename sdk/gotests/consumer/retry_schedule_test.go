@@ -286,3 +286,19 @@ func TestTimeWithoutAWorkerDoesNotUseUpThePeriod(t *testing.T) {
 		r.wantEffects("a")
 	})
 }
+
+// Observe mode has no record for a schedule. Each duplicate still must not block the key for a period of its own.
+func TestObservedDuplicatesShareOnePeriod(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useObserveMode()
+		r.cfg.RetryPeriod = 10 * time.Minute
+		r.failHandlerFor("a", forever, warifu.Retryable(errHandler))
+		r.sendKeyed("k", "a", "a", "a", "b")
+		r.start()
+		elapse(9 * time.Minute)
+		r.wantDeadLetterCount(0)
+		elapse(2 * time.Minute)
+		r.wantDeadLetterCount(3)
+		r.wantEffects("b")
+	})
+}

@@ -100,6 +100,7 @@ func (m *machine) save(kind failureKind) {
 func (m *machine) afterFailure() {
 	switch kind := m.failure.kind; {
 	case kind == final:
+		m.shareLastSchedule()
 		m.deadLetter(handlerFailed)
 	case kind == excused && m.in.Crowded && m.Origin == Source && !m.keepsPlace():
 		m.park(ForRoom)
@@ -111,6 +112,14 @@ func (m *machine) afterFailure() {
 		m.awaitSchedule()
 	default:
 		m.retryIn(m.Schedule.Next.Sub(m.in.Now))
+	}
+}
+
+// shareLastSchedule stands in for a record, as in observe mode. The next duplicate gets one run, and no period of its own.
+func (m *machine) shareLastSchedule() {
+	if m.policy.RetryPeriod > 0 && m.Schedule.Failures > 0 && !m.Schedule.OnRecord && m.Origin != DeadLetters {
+		m.Schedule.Next = m.in.Now
+		m.signal(KeepSchedule)
 	}
 }
 

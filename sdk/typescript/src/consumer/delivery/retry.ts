@@ -80,11 +80,22 @@ function save(m: Machine, kind: FailureKind): Effect {
 export function afterFailure(m: Machine): Effect {
   const { policy, state, worker } = m;
   const { kind } = state.failure;
-  if (kind === "final") return deadLetter(m, "HANDLER_FAILED");
+  if (kind === "final") {
+    shareLastSchedule(m);
+    return deadLetter(m, "HANDLER_FAILED");
+  }
   const overflows = worker.crowded && state.message.origin === "source" && !keepsPlace(m);
   if (kind === "excused") return overflows ? park(m, "for-room") : retryExcused(m);
   if (kind === "stopped" || worker.cancelled) return giveUp(m);
   return policy.retryPeriodMs > 0 ? awaitSchedule(m) : retryIn(m, state.schedule.next - worker.now);
+}
+
+/** Stands in for a record, as in observe mode. The next duplicate gets one run, and no period of its own. */
+function shareLastSchedule(m: Machine): void {
+  const { policy, state } = m;
+  if (policy.retryPeriodMs === 0 || state.schedule.failures === 0 || state.schedule.onRecord || state.message.origin === "deadLetter") return;
+  state.schedule = { ...state.schedule, next: m.worker.now };
+  m.signal("keep-schedule");
 }
 
 export function retryExcused(m: Machine): Effect {
