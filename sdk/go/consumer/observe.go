@@ -11,7 +11,7 @@ import (
 )
 
 // With an observing client, the loop hands every readable message to the handler. It makes no call
-// that could delay one, so it does not detect messages that crash the worker.
+// that could delay a new one, so it does not detect messages that crash the worker.
 
 // observePolicyWait limits how long an observing consumer waits for its policy as it starts.
 const observePolicyWait = time.Second
@@ -20,6 +20,9 @@ const observePolicyWait = time.Second
 func (h *serviceHandler) Observing() bool { return h.client.Observing() }
 
 func (h *serviceHandler) handleObserved(ctx context.Context, a *attempt, e warifu.Event, m *Message) Attempt {
+	if result, finished := h.handOver(ctx, a, &e); finished {
+		return result
+	}
 	run := func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) { return h.run(ctx, a, &e, m, &g) }
 	opts := slices.Clip(h.opts)
 	if m != nil && m.unusable != nil {
@@ -39,6 +42,28 @@ func (h *serviceHandler) handleObserved(ctx context.Context, a *attempt, e warif
 	}
 	a.update(func() { a.outcomeUnknown = !result.Applied && !warifu.IsRetryable(err) })
 	return Attempt{Result: result, Err: err, Failed: !result.Applied}
+}
+
+// handOver records the outcome that an enforcing worker has parked with the message, or its grant would end in doubt.
+// It reports whether that worker has finished the event, which then must not run again.
+func (h *serviceHandler) handOver(ctx context.Context, a *attempt, e *warifu.Event) (_ Attempt, finished bool) {
+	if a.job == nil || !a.job.Parked {
+		return Attempt{}, false
+	}
+	_ = a.resendReport(ctx, h) // the client goes on resending it
+	carried := a.carried(e)
+	if carried == nil {
+		return Attempt{}, false
+	}
+	if err := h.sendCarried(ctx, e, carried); err != nil {
+		return Attempt{Err: warifu.ErrInProgress}, true // only this copy waits: no error may stop or pause an observing worker
+	}
+	done := &carried.done
+	stored := warifu.Stored{Outcome: done.Outcome, Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata}
+	if carried.omitted {
+		stored.Omitted = warifu.TooLarge
+	}
+	return Attempt{Result: warifu.Result{Stored: stored, Replayed: true, Accepted: true}}, carried.isOf(e)
 }
 
 // excuse lets an observing consumer handle a message that it could not identify. It returns the error

@@ -115,6 +115,28 @@ func TestCompletionThatWasParkedUnderAnotherNameIsRecorded(t *testing.T) {
 	})
 }
 
+// The copy is no duplicate that observe mode should run. Its record would otherwise end in doubt.
+func TestObservingWorkerRecordsAParkedCompletion(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.stopInOutage(warifu.Completion{Body: []byte("paid")}, "a")
+		outage := r.server.StoreOutage()
+		r.useObserveMode()
+		r.send("b")
+		r.start()
+		elapse(10 * time.Second)
+		r.wantEffects("a", "b") // the outage delays no other message
+		outage.End()
+		elapse(time.Minute)
+		r.wantEffects("a", "b")
+		r.wantAllAckedWithDeadLetters()
+		if got := r.server.Lookup("orders", "a"); string(got.Stored.Body) != "paid" {
+			r.Errorf("record = %+v, want the carried result", got)
+		}
+	})
+}
+
 // 150 copies that are due in the far future come before the one with the completion.
 func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {

@@ -153,6 +153,11 @@ class AttemptRunner implements Supervisor {
     throw mixedVersionsError();
   }
 
+  handOver(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined {
+    const { carried, unreported } = this.job;
+    return carried || unreported ? new AttemptClient(this.job, this.progress, client, false).handOver(event) : undefined;
+  }
+
   adapt(client: ServiceClient, hasFinished: boolean): Doer {
     this.job.loop.client ??= client;
     return new AttemptClient(this.job, this.progress, client, hasFinished);

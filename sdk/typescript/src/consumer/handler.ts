@@ -181,6 +181,9 @@ function observingHandler({ client, handler }: Service): MessageHandler {
         };
         return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
       };
+      const handingOver = supervisor.handOver?.(client, call.event);
+      const outcome = handingOver && (await handingOver);
+      if (outcome !== undefined) return { outcome };
       try {
         const event = withQualified(call.event, supervisor.qualified);
         const doer = supervisor.adapt?.(client, false) ?? client;

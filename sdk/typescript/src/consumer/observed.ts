@@ -1,5 +1,5 @@
 /**
- * With an observing client, the loop hands every message to the handler. It makes no call that could delay one, so it
+ * With an observing client, the loop hands every message to the handler. It makes no call that could delay a new one, so it
  * does not detect messages that crash the worker.
  */
 

@@ -18,7 +18,7 @@ brand(HandlerTimeoutError, "HandlerTimeoutError");
 /** One supervised handler run. It must call `started` just before the user's handler, to start the timeout. */
 export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
 
-export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "extend">>;
+export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "extend" | "release">>;
 
 /** Passes the crashes and failures of an event between its record and the loop. */
 export interface ProgressKeeper {
@@ -54,6 +54,8 @@ export interface Supervisor {
   records?: RecordStore;
   /** Throws when it is set. The handlers of 0.2.0 do not check `version`, but they set this before they claim. */
   record?: unknown;
+  /** In observe mode, records an outcome that the message was parked with. With a result, the handler must not run. */
+  handOver?(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined;
   /**
    * Wraps the client of `withService`. The loop adds its gate, unless `hasFinished` says that the grant would only store a
    * completion. A serverless invocation fits leases to its deadline.
