@@ -99,8 +99,8 @@ export class AttemptClient {
   }
 
   /**
-   * Returns the completion that this message or another copy of it has brought for the event's ID. During a rename, it has another
-   * name of the event's consumer. Only the server knows that, and it accepts a completion only on the record of its grant.
+   * Returns the completion that this message or another copy of it has brought for the event's ID. During a rename, it has
+   * another name of the event's consumer. Only the server knows that, and it accepts a completion only on its grant's record.
    */
   #carried({ id }: WarifuEvent): CarriedCompletion | undefined {
     const carried = this.job.carried ?? this.job.loop.carried.get(this.job);
