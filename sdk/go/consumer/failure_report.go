@@ -32,7 +32,7 @@ type failureReport struct {
 func (a *attempt) gate() (gate *progress.Claim) {
 	if a.job != nil {
 		a.update(func() {
-			gate = &progress.Claim{Gate: a.claim.Gate, FailClosed: a.claim.FailClosed}
+			gate = &progress.Claim{Gate: progress.Gate(a.claim.Gate), FailClosed: a.claim.FailClosed}
 		})
 	}
 	return gate

@@ -1,10 +1,6 @@
 package delivery
 
-import (
-	"time"
-
-	"github.com/warifu/warifu/sdk/go/internal/progress"
-)
+import "time"
 
 // Effects is what the runner must do after a step: first the signals, and then Next.
 type Effects struct {
@@ -33,8 +29,12 @@ type Effect struct {
 	GiveUp bool
 }
 
-// Gate is the progress that a claim accepts.
-type Gate = progress.Gate
+// Gate is the progress that a claim accepts. The zero value accepts a run that is due, and no crash.
+type Gate struct {
+	CrashesMax      uint32
+	Restart         bool   // accept any progress, and drop it
+	ExpectedAttempt uint32 // unless it is 0, Restart applies only while this is the latest grant
+}
 
 // Isolation is how far an attempt keeps other handlers out.
 type Isolation uint8
