@@ -37,24 +37,26 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 		"run after it was given up":  {scheduled, func(y *story) { y.fails(5, 15*m).givesUp().succeeds() }},
 		"sent after it was given up": {"", func(y *story) { y.fails(5, 15*m).givesUp().sentAgain().succeeds() }},
 
-		"stop without parking":           {reported, func(y *story) { y.stops(nil) }},
-		"stop after the record expired":  {"", func(y *story) { y.stepsClock().stops(nil).expires() }},
-		"stop after a harmless step":     {reported, func(y *story) { y.stepsClock().stops(nil) }},
-		"stop after an abandoned run":    {"", func(y *story) { y.stops(nil).hung(handlerTimeout) }},
-		"stop after a long run":          {reported, func(y *story) { y.stops(nil).hung(0) }},
-		"stop after failing open":        {"", func(y *story) { y.stops(nil).failsAndThenSucceedsUnprotected() }},
-		"stop with a lossy broker":       {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
-		"stop after one try to park":     {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
-		"stop with a large message":      {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},
-		"nobody read the completion":     {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).repeats() }},
-		"a cut-off worker read it":       {"", func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.worker(), 55*s).repeats() }},
-		"a connected worker read it":     {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.worker(), 0).repeats() }},
-		"the repeating worker read it":   {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.next, 55*s).repeats() }},
-		"killed on both last deliveries": {"", func(y *story) { y.dropped(s, s) }},
-		"time to park a last delivery":   {noLoss, func(y *story) { y.dropped(s, 20*s) }},
-		"time to park the one before":    {noLoss, func(y *story) { y.dropped(20*s, s) }},
-		"a dropped duplicate":            {noLoss, func(y *story) { y.succeeds().h.dropped = true }},
-		"a record of the loop's own":     {noClutter, func(y *story) { y.succeeds().stored(&claim.Record{Key: claim.Key{EventID: "warifu/retry/1"}}) }},
+		"stop without parking":               {reported, func(y *story) { y.stops(nil) }},
+		"stop after the record expired":      {"", func(y *story) { y.stepsClock().stops(nil).expires() }},
+		"stop after a harmless step":         {reported, func(y *story) { y.stepsClock().stops(nil) }},
+		"stop after an abandoned run":        {"", func(y *story) { y.stops(nil).hung(handlerTimeout) }},
+		"stop after a long run":              {reported, func(y *story) { y.stops(nil).hung(0) }},
+		"stop after failing open":            {"", func(y *story) { y.stops(nil).failsAndThenSucceedsUnprotected() }},
+		"stop with a lossy broker":           {"", func(y *story) { y.stops(&handover{tried: 28 * s, parked: never}).repeats() }},
+		"stop after one try to park":         {reported, func(y *story) { y.stops(&handover{tried: 2 * s, parked: never}) }},
+		"stop with a large message":          {"", func(y *story) { y.stops(&handover{parked: never, tooLarge: true}).repeats() }},
+		"nobody read the completion":         {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).repeats() }},
+		"a cut-off worker read it":           {"", func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.worker(), 55*s).repeats() }},
+		"a connected worker read it":         {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.worker(), 0).repeats() }},
+		"the repeating worker read it":       {noRepeat, func(y *story) { y.stops(&handover{parked: 28 * s}).readBy(y.next, 55*s).repeats() }},
+		"killed on both last deliveries":     {"", func(y *story) { y.dropped(s, s) }},
+		"time to park a last delivery":       {noLoss, func(y *story) { y.dropped(s, 20*s) }},
+		"time to park the one before":        {noLoss, func(y *story) { y.dropped(20*s, s) }},
+		"repeat a window after a late grant": {"", func(y *story) { y.kills(1, m).succeeds().expiresAfter(24*hour, 24*hour) }},
+		"repeat within that window":          {noRepeat, func(y *story) { y.kills(1, m).succeeds().expiresAfter(40*hour, 8*hour) }},
+		"a dropped duplicate":                {noLoss, func(y *story) { y.succeeds().h.dropped = true }},
+		"a record of the loop's own":         {noClutter, func(y *story) { y.succeeds().stored(&claim.Record{Key: claim.Key{EventID: "warifu/retry/1"}}) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			y := newStory()
@@ -181,6 +183,13 @@ func (y *story) failsAndThenSucceedsUnprotected() {
 	second.span, second.fence, second.attempt = span{first.to, first.to}, 0, "unprotected"
 	second.unprotected, second.reconciled = true, never
 	y.h.runs, y.h.service.openAtStart = append(y.h.runs, &second), true
+}
+
+// expiresAfter adds a third run, on a new record. It takes the true time between each run and the next.
+func (y *story) expiresAfter(first, second time.Duration) {
+	y.runs(succeeded, true).latest().first = true
+	runs := y.h.runs
+	runs[0].started, runs[1].started, runs[2].started = y.start, y.start.Add(first), y.start.Add(first+second)
 }
 
 func (y *story) expires() {

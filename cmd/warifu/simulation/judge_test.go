@@ -144,7 +144,7 @@ func (l *ledger) explainGrants(first, second *run) (cause string, allowed bool) 
 	switch {
 	case l.believedWrongClock(span{first.from, second.from}):
 		return "a wrong clock outlasted the jump detection", true
-	case second.started.Sub(first.started) >= h.service.retention()-clockTolerance && !h.service.eventTimes && h.recreated(first.fence, second.fence):
+	case first.recordExpiredBy(second.started) && !h.service.eventTimes && h.recreated(first.fence, second.fence):
 		return "the record expired", true
 	case first.fence == second.fence:
 		return "one grant ran twice", false
@@ -255,6 +255,17 @@ func (h *history) firstSeen(match func(recordState) bool) time.Duration {
 		return h.records[i].at
 	}
 	return never
+}
+
+// recordExpiredBy reports whether the run's record may be gone at the given true time. Its retention counts from its first
+// grant, and it outlasts each later grant by a redelivery window.
+func (r *run) recordExpiredBy(at time.Time) bool {
+	h := r.history
+	retained := func(o *run) bool {
+		sameRecord := o.fence != 0 && o.fence <= r.fence && !h.recreated(o.fence, r.fence)
+		return sameRecord && at.Sub(o.started) >= h.service.retention()-clockTolerance
+	}
+	return at.Sub(r.started) >= h.service.window-clockTolerance && slices.ContainsFunc(h.runs, retained)
 }
 
 // recreated reports whether the event got a new record after one grant and by another.
