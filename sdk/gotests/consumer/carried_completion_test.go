@@ -137,6 +137,45 @@ func TestObservingWorkerRecordsAParkedCompletion(t *testing.T) {
 	})
 }
 
+// Under HOLD, the grant of the failed run would otherwise end in doubt.
+func TestObservingWorkerRecordsAParkedFailure(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		client, _ := r.failInOutage(warifu.Retryable(errHandler))
+		if err := r.stop(); err != nil {
+			r.Fatal(err)
+		}
+		_ = client.Close() // fails, because the report is unrecorded
+		r.useObserveMode()
+		r.start()
+		elapse(2 * time.Minute)
+		r.wantEffects("a")
+		if got := r.server.Lookup("orders", "a"); got.State != warifu.StateCompleted {
+			r.Errorf("record = %+v, want it completed", got)
+		}
+	})
+}
+
+// The copy has the same event ID, but its grant belongs to another record.
+func TestCarriedCompletionIsNotUsedForAnotherConsumer(t *testing.T) {
+	runLoopTest(t, func(r *loopTest) {
+		r.useNewServer(closeMayFail{r.T})
+		r.stopInOutage(warifu.Completion{}, "a")
+		var failed atomic.Bool
+		r.beforeEffect = func(context.Context, *consumer.Message) error {
+			if !failed.Swap(true) { // a first attempt never uses a carried completion
+				return warifu.Retryable(errHandler)
+			}
+			return nil
+		}
+		r.cfg.Name = "billing"
+		r.start()
+		elapse(time.Minute)
+		r.wantEffects("a", "a")
+	})
+}
+
 // 150 copies that are due in the far future come before the one with the completion.
 func TestCopiesThatAreNotDueDoNotHideACarriedCompletion(t *testing.T) {
 	for _, duplicateAfter := range []time.Duration{0, 20 * time.Second} {
