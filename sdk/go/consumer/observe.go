@@ -56,6 +56,7 @@ func (h *serviceHandler) handOver(ctx context.Context, a *attempt, e *warifu.Eve
 		return Attempt{}, false
 	}
 	if err := h.sendCarried(ctx, e, carried); err != nil {
+		a.job.log().WarnContext(ctx, "warifu: cannot record a parked completion", "error", err)
 		return Attempt{Err: warifu.ErrInProgress}, true // only this copy waits: no error may stop or pause an observing worker
 	}
 	done := &carried.done

@@ -61,7 +61,7 @@ export class Client implements Doer, AsyncDisposable {
   readonly #transport: ClientTransport;
   readonly #gate = new CallGate();
   #closing: Promise<void> | undefined;
-  readonly #save: Save = (grant, failed, signal) =>
+  protected readonly saveFailure: Save = (grant, failed, signal) =>
     this.#gate.call("release", { signal, timeoutMs: releaseTimeoutMs }, (scope) => this.#claims.save(scope, grant, failed));
 
   /** Use `createClient`. */
@@ -145,7 +145,7 @@ export class Client implements Doer, AsyncDisposable {
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const claimAndRun = async (scope: Scope): Promise<Try<Result>> => {
       const loop = loopCallOf(options);
-      const reporting = loop?.beforeClaim(this.#save);
+      const reporting = loop?.beforeClaim(this.saveFailure);
       if (reporting) await reporting;
       const attempt = attemptOf(options, loop?.gate);
       const claim = await this.#claims.claimOrRecover(scope, event, attempt, options?.recovery);

@@ -141,8 +141,8 @@ func (m *machine) retryIn(delay time.Duration) {
 	}
 }
 
-// claimOrOutwait keeps an event's few costly runs for the end of an outage, as long as other events test it.
-func (m *machine) claimOrOutwait() {
+// claimUnlessOutage keeps an event's few costly runs for the end of an outage, as long as other events test it.
+func (m *machine) claimUnlessOutage() {
 	limited := m.Schedule.Costly > 0 && m.policy.limitsCostlyRuns()
 	hasNews := m.in.Kind == Resolved || m.in.Unreported || m.completion != none
 	if !limited || !m.in.StillFailing || hasNews {

@@ -76,7 +76,7 @@ func (m *machine) afterWait() {
 	case m.Phase == Delayed:
 		m.start()
 	case m.Phase == Backoff:
-		m.claimOrOutwait()
+		m.claimUnlessOutage()
 	default:
 		m.publish()
 	}
@@ -148,7 +148,7 @@ func (m *machine) start() {
 		m.awaitSchedule()
 		return
 	}
-	m.claimOrOutwait()
+	m.claimUnlessOutage()
 }
 
 func (m *machine) finish(kind EffectKind) {

@@ -61,19 +61,15 @@ export class AttemptClient {
     return result;
   }
 
-  /** Records the outcome that an enforcing worker has parked with the message, or its grant would end in doubt. */
+  /** Records the completion that an enforcing worker has parked with the message, or its grant would end in doubt. */
   async handOver(event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> {
     const { job, client } = this;
-    const { signal } = job.loop.abort;
-    const { unreported } = job;
-    job.unreported = undefined;
-    // Observe mode has no use for the failure's schedule, and the run must not wait for Warifu.
-    if (unreported?.failure.release === true) void client.release?.(unreported.grant, { signal }).catch(() => undefined);
     const carried = this.#carried(event);
     if (carried === undefined) return undefined;
     try {
-      await sendCompletion(client, event, carried, signal);
-    } catch {
+      await sendCompletion(client, event, carried, job.loop.abort.signal);
+    } catch (error) {
+      job.warn("cannot record a parked completion", { error });
       return "IN_PROGRESS"; // only this copy waits: no error may stop or pause an observing worker
     }
     return carried.event === keyOf(event) ? "DUPLICATE" : undefined;

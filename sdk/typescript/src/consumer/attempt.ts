@@ -154,8 +154,7 @@ class AttemptRunner implements Supervisor {
   }
 
   handOver(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined {
-    const { carried, unreported } = this.job;
-    return carried || unreported ? new AttemptClient(this.job, this.progress, client, false).handOver(event) : undefined;
+    return this.job.carried ? new AttemptClient(this.job, this.progress, client, false).handOver(event) : undefined;
   }
 
   adapt(client: ServiceClient, hasFinished: boolean): Doer {

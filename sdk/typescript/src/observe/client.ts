@@ -4,6 +4,7 @@ import type { CallOptions, ClaimOptions, Handler } from "../api/call.js";
 import type { Claim, Completion, Grant, Result, Stored, UnprotectedGrant } from "../api/event.js";
 import type { ObservedEvent, Observing } from "../api/observing.js";
 import { type ClientOptions, type Config, configOf } from "../api/options.js";
+import { loopCallOf } from "../api/progress.js";
 import { CallGate } from "../claim/call-gate.js";
 import { Client } from "../client.js";
 import { callHandler } from "../do/do.js";
@@ -75,6 +76,8 @@ export class ObservingClient extends Client {
   override do(event: ObservedEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     if (typeof handler !== "function") return Promise.reject(invalid("do", "handler", "a function").error());
     const run = async (scope: Scope): Promise<Result> => {
+      const reporting = loopCallOf(options)?.beforeClaim(this.saveFailure); // an enforcing worker may have parked a failure
+      if (reporting) await reporting;
       const observation = observationOf(event, options, scope);
       const controller = new AbortController(); // forwards the caller's abort only while the handler runs
       const unsubscribe = forwardAbort(scope.signal, controller);

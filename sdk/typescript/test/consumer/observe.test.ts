@@ -61,7 +61,7 @@ test("in observe mode a failed handler is retried, even under HOLD", async () =>
 test.each([
   ["a completion", (grant: string) => `done=${grant}.SUCCEEDED&of=orders+a&result=`, []],
   ["a failure", (grant: string) => `failed=${grant}.NONE&failed-of=orders+a`, ["a"]],
-])("an observing worker records %s from a parked copy", async (_, fields, effects) => {
+])("an observing worker records %s from a parked copy, after an outage", async (_, fields, effects) => {
   const env = setupObserving();
   env.server.consumer("orders", { hold: true });
   const enforcing = env.server.client();
@@ -70,8 +70,11 @@ test.each([
   if (claim.decision !== "GRANTED") throw new Error(`the claim was ${claim.decision}`);
   const identity = `id=a&digest=00.length&time=&copy=1f.1&${fields(`${claim.grant.attemptId}.${claim.grant.fence}`)}&due=1`;
   env.broker.send(["a"], { headers: { "warifu-reason": "UNRECORDED", "warifu-retry-at": "1", "warifu-identity": identity } }, "parking");
+  const outage = env.server.storeOutage();
   env.start({ handler: env.handler });
-  await advanceSeconds(60);
+  await advanceSeconds(15);
+  outage.end();
+  await advanceSeconds(120);
   env.expectEffects(effects);
   env.expectDeliveredAckedReleased(1, 1, 0);
   expect((await Promise.all([enforcing.lookup("orders", "a"), advanceSeconds(1)]))[0].state).toBe("COMPLETED");

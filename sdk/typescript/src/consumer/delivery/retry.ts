@@ -114,7 +114,7 @@ function waitForRun(m: Machine, delayMs: number): Effect {
 }
 
 /** Keeps an event's few costly runs for the end of an outage, as long as other events test it. */
-export function claimOrOutwait(m: Machine): Effect {
+export function claimUnlessOutage(m: Machine): Effect {
   const { policy, state, worker } = m;
   const limited = state.schedule.costly > 0 && limitsCostlyRuns(policy);
   const hasNews = m.input.kind === "resolved" || worker.unreported || state.completion !== "none";

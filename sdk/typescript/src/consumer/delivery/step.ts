@@ -9,7 +9,7 @@ import type { Effect, Signal } from "./effect.js";
 import { deadLetter, giveUp } from "./give-up.js";
 import { type Input, results, type Situation } from "./input.js";
 import { Machine } from "./machine.js";
-import { afterFailure, awaitSchedule, claimOrOutwait, countFailure } from "./retry.js";
+import { afterFailure, awaitSchedule, claimUnlessOutage, countFailure } from "./retry.js";
 import { nearLimit, newCopy, type Policy, putsBack, type State } from "./state.js";
 import { killsReaders, movesUnread, readsAlone } from "./unread.js";
 
@@ -61,7 +61,7 @@ function afterWait(m: Machine): Effect {
   if (phase === "awaiting-function") return read(m);
   if (phase === "checking-ids") return deadLetterUnusable(m);
   if (phase === "delayed") return start(m);
-  return phase === "backoff" ? claimOrOutwait(m) : publish(m, copy);
+  return phase === "backoff" ? claimUnlessOutage(m) : publish(m, copy);
 }
 
 const read = (m: Machine): Effect => m.await("reading", { kind: "read" });
@@ -113,5 +113,5 @@ function start(m: Machine): Effect {
   state.started = true;
   state.waits = 0;
   state.failing = false;
-  return isEarly(m) && !state.schedule.onRecord ? awaitSchedule(m) : claimOrOutwait(m);
+  return isEarly(m) && !state.schedule.onRecord ? awaitSchedule(m) : claimUnlessOutage(m);
 }
