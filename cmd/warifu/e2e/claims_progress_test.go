@@ -51,6 +51,7 @@ func TestClaimsCommandsShowAndClearProgress(t *testing.T) {
 	f.warifu("claims", "explain", "failed").Want(t, exit.OK, "attempt 1: failed", "")
 	f.warifu("claims", "explain", "crashed").Want(t, exit.OK, "1 crash", "")
 	f.warifu("claims", "explain", "waiting").Want(t, exit.OK, "next run is due in", "")
+	f.warifu("claims", "explain", "failed").Want(t, exit.OK, "IN_PROGRESS (failed)", "")
 	f.warifu("claims", "get", "loop", "given-up").Want(t, exit.OK, "none (given up)", "")
 	f.warifu("claims", "get", "loop", "crashed").Want(t, exit.OK, "crashes", "")
 	list := f.warifu("claims", "list", "--consumer", "loop")

@@ -123,6 +123,8 @@ func printHistory(w io.Writer, h *warifuv1.EventHistory) {
 	state := output.Enum(h.GetRecord().GetState(), "STATE_")
 	if h.GetRecord().GetState() == warifuv1.State_STATE_ABSENT {
 		state = "no record"
+	} else if h.GetRecord().GetFailed() {
+		state += " (failed)"
 	}
 	output.Row(w, output.Plain(h.GetConsumer())+": "+state)
 	if r := h.GetRecord(); r.GetOperation() != "" || r.GetReference() != "" {

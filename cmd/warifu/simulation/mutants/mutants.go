@@ -26,10 +26,10 @@ var mutants = []mutant{
 		"if errors.Is(err, sentinel) {", "if errors.Is(err, storage.ErrUnknown) {\nreturn storage.ErrUnavailable\n} else if errors.Is(err, sentinel) {",
 	},
 	{"log-not-synced", "storage/pebble/wal.go", "err := s.file.SyncData();", "err := error(nil);"},
+	{"hold-ignored", "server/tenant/consumer.go", "Hold: full.Hold, ", ""},
 
 	// The second set. The judge was not tuned to it.
 	{"extension-not-stored", "storage/claim/transition.go", "min(dated.Add(t.Lease), next.HoldUntil))", "now)"},
-	{"hold-ignored", "server/tenant/consumer.go", "Hold: full.Hold, ", ""},
 	{"any-attempt-abandoned", "storage/claim/transition.go", "cur.AttemptID == t.Attempt && (", "("},
 	{"late-completion-refused", "storage/claim/transition.go", "case InProgress, InDoubt, Released:", "case InProgress, Released:"},
 	{"retryable-not-released", "sdk/go/do.go", "errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)", "err, true)"},
