@@ -100,11 +100,26 @@ func (p *process) storeFault(ctx context.Context, call storagetest.Call) storage
 	case !p.awake(), p.storeDown.active(), ctx.Err() != nil:
 		return storagetest.Fault{Before: storage.ErrUnavailable}
 	case sim.sharedStore != nil && sim.storeFull.active() && call.Method == storagetest.InsertOrGet:
-		return storagetest.Fault{Before: storage.ErrFull}
+		return refuseNewKeys(ctx, sim.sharedStore, call.Keys)
 	case slow && sim.network.chance(0.3): // the call times out after its commit
 		return storagetest.Fault{Then: func() { sleep(ctx, 10*time.Second) }, After: storage.ErrUnknown}
 	}
 	return storagetest.Fault{}
+}
+
+// refuseNewKeys acts like the SQL store on a full disk, which still returns the records that it has.
+func refuseNewKeys(ctx context.Context, store storage.Store, keys []claim.Key) storagetest.Fault {
+	found, err := store.Get(ctx, keys)
+	if err != nil {
+		return storagetest.Fault{Before: storage.ErrFull}
+	}
+	refused := map[int]error{}
+	for i := range found {
+		if found[i].Record.State == claim.Absent {
+			refused[i] = storage.ErrFull
+		}
+	}
+	return storagetest.Fault{Withhold: refused}
 }
 
 type fillableDisk struct {
