@@ -24,4 +24,6 @@ plugins:
       - warifu.v1.BatchCompleteResponse
       - warifu.v1.ExtendRequest
       - warifu.v1.ExtendResponse
+      - warifu.v1.SaveRequest
+      - warifu.v1.SaveResponse
       - warifu.v1.ItemError # buf generates only the files that declare a listed type

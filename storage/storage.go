@@ -63,9 +63,9 @@ type Store interface {
 	// Get is an authoritative read: it sees every acknowledged write.
 	Get(ctx context.Context, keys []claim.Key) ([]Found, error)
 
-	// Transition completes, extends, releases or abandons each record. If a transition's
-	// precondition fails, it returns the current record, from which claim.Transition.Explain
-	// derives the reason.
+	// Transition completes, extends, releases or abandons each record, or saves its steps. If a
+	// transition's precondition fails, it returns the current record, from which
+	// claim.Transition.Explain derives the reason. An applied save returns no StepResults.
 	Transition(ctx context.Context, ts []claim.Transition) ([]Found, error)
 
 	// Replace applies each claim.Swap, a compare-and-swap such as a takeover. If a swap's
@@ -78,7 +78,7 @@ type Store interface {
 	Sweep(ctx context.Context, s Sweep) (Swept, error)
 
 	// Lapsed returns a page of the records, across tenants, whose lease has expired and that should
-	// be put in doubt (claim.Record.Overdue). It writes nothing, and no decision depends on it. The
+	// be put in doubt (claim.Record.Overdue), without StepResults. It writes nothing, and no decision depends on it. The
 	// caller uses Replace with claim.PutInDoubt, which checks the record again. Lapsed returns
 	// ErrClockSuspect while the store distrusts its clock after a jump, and ErrUnavailable until a
 	// newly opened store has indexed its leases.

@@ -46,7 +46,8 @@ func Carries(procedure string) bool {
 	switch procedure {
 	case warifuv1connect.ClaimServiceBatchClaimProcedure,
 		warifuv1connect.ClaimServiceBatchCompleteProcedure,
-		warifuv1connect.ClaimServiceExtendProcedure:
+		warifuv1connect.ClaimServiceExtendProcedure,
+		warifuv1connect.ClaimServiceSaveProcedure:
 		return true
 	}
 	return false

@@ -96,6 +96,9 @@ func (c *Client) claim(ctx context.Context, e *Event, s claimSettings, record *w
 // without an effect. If the event is in progress or in doubt, it releases such attempts and claims
 // again. Claiming first avoids extra requests during an outage.
 func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, result *Claim) *Error {
+	if err := c.deliverSteps(ctx, e.Consumer, e.ID); err != nil {
+		return failedClosed(err)
+	}
 	attempts, unreleased := c.abandoned.find(e), c.releases.find(e)
 	first := s
 	if attempts != nil || unreleased != nil {
@@ -114,11 +117,16 @@ func (c *Client) claimWithAbandoned(ctx context.Context, e *Event, s claimSettin
 	}
 	s.alreadyRan, *result = true, Claim{}
 	if err := c.releaseGivenUp(ctx, attempts, unreleased); temporary(err) && decision == InDoubt {
-		failed := *err // the doubt may be this client's own, so do not report it
-		failed.Op, failed.NotApplied, failed.OnUnavailable = opClaim, true, FailClosed
-		return &failed
+		return failedClosed(err) // the doubt may be this client's own, so do not report it
 	}
 	return c.claimWithPending(ctx, e, s, record, result)
+}
+
+// failedClosed returns the error for a claim that was not sent, because a call that must precede it has failed.
+func failedClosed(before *Error) *Error {
+	failed := *before
+	failed.Op, failed.NotApplied, failed.OnUnavailable = opClaim, true, FailClosed
+	return &failed
 }
 
 func (c *Client) releaseGivenUp(ctx context.Context, attempts []*abandonedAttempt, unreleased *pendingCompletion) *Error {

@@ -27,6 +27,10 @@ type claimSettings struct {
 	recovery     *recovery
 	recoverFence int64 // of the attempt in doubt whose effect was looked up
 
+	stepRecoveries []*stepRecovery
+	recoveredSteps []progress.Step
+	kinds          rejections // set only by Do
+
 	observed, hasAlternative bool // as in the request
 	hints                    *observeHints
 }

@@ -22,6 +22,8 @@ const (
 	opLookup   = transport.OpLookup
 	opPolicy   = "policy"
 	opDo       = "do"
+	opStep     = "step"
+	opSave     = "save"
 
 	opReconcile = "reconcile"
 )
@@ -41,9 +43,12 @@ type Client struct {
 	local       *localState
 	unprotected *unprotectedRuns
 
+	unsavedSteps unsavedSteps
+
 	// What resends in the background. Each has a resend.Queue.
 	pending    *resender // completions that the server has not acknowledged
 	releases   *resender
+	stepSaves  *resender
 	abandoned  *abandoner
 	reconciler *reconciler
 	observer   *observer // nil unless the client is in observe mode
@@ -77,6 +82,7 @@ func newClient(url string, opts []Option) (*Client, error) {
 	c := &Client{log: cfg.logger, tracer: cfg.tracer, worker: cfg.worker, gate: newCallGate(), closing: closeState{timeout: cfg.closeTimeout}}
 	c.pending = newResender(c.completionPolicy())
 	c.releases = newResender(c.releasePolicy())
+	c.stepSaves = newResender(c.stepPolicy())
 	c.abandoned = newAbandoner(c)
 	c.reconciler = newReconciler(c, cfg.onReconciled)
 	if cfg.observe {

@@ -10,7 +10,7 @@ import (
 // Close waits for calls in flight, including handlers run by Do. New calls return
 // [ErrClosed]. To close sooner, cancel the contexts of those calls first.
 //
-// Close then resends pending completions and pending releases, and reconciles unprotected runs,
+// Close then resends pending completions, steps and releases, and reconciles unprotected runs,
 // each for up to the [WithCloseTimeout] duration. Abandoned attempts share the time of the
 // completions, but get at least a second. It returns an [*UnrecordedError] if
 // completions remain and a [*JournaledError] if runs remain. Repeated calls return
@@ -33,6 +33,11 @@ func (c *Client) close() error {
 		c.observer.close(limit.step())
 	}
 	unrecorded := c.pending.close(limit.step())
+	if left := c.stepSaves.close(limit.step()); left != nil {
+		for i := range left.Grants {
+			c.stepSaves.policy.logDrop(&left.Grants[i], left.cause.Error())
+		}
+	}
 	c.stopBackground(limit)
 	c.abandoned.close(limit.abandonStep())
 	c.awaitBackground(limit)

@@ -49,6 +49,14 @@ func (clientHooks) Save(c *Client, ctx context.Context, g *Grant, f progress.Fai
 	return err
 }
 
+// UnconfirmedSteps returns the reports that a grant's steps have not been able to save.
+func (clientHooks) UnconfirmedSteps(c *Client, g *Grant) []progress.Step {
+	if p := c.stepSaves.find(&Event{Consumer: g.Consumer, ID: g.EventID}); p != nil && p.grant.Fence == g.Fence {
+		return p.steps.pending()
+	}
+	return nil
+}
+
 // FinishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
 // the server does not acknowledge. It returns an error if an effect stays unrecorded.
 //
@@ -57,6 +65,9 @@ func (clientHooks) FinishLate(c *Client, ctx context.Context, g *Grant, done Com
 	kinds, _ := rejectionsIfAny(opts) // Do has validated them
 	done, err = handlerResult(done, kinds.reject(err))
 	_, noEffect := marks.Find[*marks.RetryableError](err)
+	if run := stepRunOf(ctx); run != nil && run.summary().unknown {
+		noEffect = false
+	}
 	if err != nil && (!noEffect || g.Unprotected) {
 		return nil
 	}

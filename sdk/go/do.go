@@ -23,6 +23,8 @@ import (
 //     expire. Depending on the consumer's policy, the event is then granted again or
 //     is in doubt. See [WithRecovery].
 //
+// A handler with several effects should run each as a [Step].
+//
 // An error from a nested Do call for another event counts as "any other error", even
 // if that event's handler used Reject or Retryable. The outer handler may already
 // have had side effects. A Completion with an undefined Outcome also counts as one.
@@ -57,6 +59,7 @@ type Result struct {
 //   - [ErrInvalid] with Accepted: the handler's completion was invalid, so only its
 //     outcome was stored.
 //   - [ErrInProgress], [ErrInDoubt], [ErrMismatch] or [ErrTooOld]: the handler did not run.
+//     ErrInDoubt with the reason "STEP_OPEN" is the exception: it ran, and has left a held step open.
 //   - [ErrStale] or [ErrResultConflict]: the handler ran, but its outcome was not stored
 //     because the event's state had changed.
 //   - [ErrUnavailable] or another failure of the call: nack the message. If Applied is
@@ -99,7 +102,7 @@ func (c *Client) doGated(ctx context.Context, e *Event, handler Handler, opts []
 	returned := false
 	defer func() { span.endDo(returned) }()
 	s := newClaimSettings(opts)
-	s.gate, s.alreadyRan = gate, gate != nil && gate.FailClosed
+	s.gate, s.alreadyRan, s.kinds = gate, gate != nil && gate.FailClosed, kinds
 	result, err := c.do(ctx, e, kinds.wrap(handler), s)
 	span.recordDo(&result, err)
 	returned = true
@@ -116,11 +119,11 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 	}
 	switch result.Decision {
 	case Granted:
-		return c.runGranted(ctx, &result.Grant, &s, handler)
+		return c.runGranted(ctx, e, &result, &s, handler)
 	case Duplicate:
 		return Result{Stored: result.Stored, Replayed: true, Accepted: result.Accepted, ExpiresAt: result.ExpiresAt}, result.Err()
 	case Unprotected:
-		return c.runUnprotected(ctx, &result.Grant, handler)
+		return c.runUnprotected(ctx, e, &result, s.kinds, handler)
 	case InProgress, Mismatch, InDoubt, TooOld, Undecided:
 	}
 	return Result{Accepted: result.Accepted}, result.Err()
@@ -128,7 +131,8 @@ func (c *Client) do(ctx context.Context, e *Event, handler Handler, s claimSetti
 
 // runGranted runs the handler while renewing the lease. It then completes the event, releases the
 // grant or lets the lease expire, as described at [Handler].
-func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, handler Handler) (Result, error) {
+func (c *Client) runGranted(ctx context.Context, e *Event, granted *Claim, s *claimSettings, handler Handler) (Result, error) {
+	g := &granted.Grant
 	renewer := c.startRenewal(ctx, g, s)
 	defer renewer.free() // after a panic, the lease is left to expire
 	if cause := context.Cause(renewer.ctx); cause != nil {
@@ -136,12 +140,17 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 		renewer.stop()
 		return Result{}, scopeError(errors.Join(cause, c.releaseUnused(ctx, g, s.generatedID)), false)
 	}
-	done, err := handlerResult(handler(renewer.ctx, *g))
+	run := c.newStepRun(renewer.ctx, e, granted, s.kinds)
+	run.mu.renewer = renewer
+	defer run.end()
+	done, err := handlerResult(handler(run, *g))
 	if err == nil {
+		c.unsavedSteps.remove(g, "")
 		return c.completeWithinLease(ctx, g, &done, renewer.beginCompletion())
 	}
 	renewer.stop()
-	if _, ok := marks.Find[*marks.RetryableError](err); ok {
+	steps := run.summary()
+	if _, ok := marks.Find[*marks.RetryableError](err); ok && !steps.unknown {
 		if s.gate != nil { // the loop's save releases the grant, in one write with the schedule
 			return Result{}, scopeError(err, true)
 		}
@@ -150,12 +159,15 @@ func (c *Client) runGranted(ctx context.Context, g *Grant, s *claimSettings, han
 	if lost := renewer.lost(); lost != nil {
 		err = fmt.Errorf("%w (%w)", err, lost)
 	}
+	if steps.open != "" {
+		return Result{}, fmt.Errorf("%w: %w", openStepError(steps.open), &marks.ScopedError{Err: err})
+	}
 	return Result{}, scopeError(err, false)
 }
 
 // runUnprotected runs the handler without a lease and journals its outcome.
-func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) (Result, error) {
-	ended := false
+func (c *Client) runUnprotected(ctx context.Context, e *Event, granted *Claim, kinds rejections, handler Handler) (Result, error) {
+	g, ended := &granted.Grant, false
 	defer func() {
 		if !ended { // also when the handler panics
 			c.endRunUnknown(g)
@@ -168,8 +180,12 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 	}
 	ctx, cancel := context.WithCancel(ctx) // as in runGranted, the handler's context does not outlive Do
 	defer cancel()
-	done, err := handlerResult(handler(ctx, *g))
-	if _, ok := marks.Find[*marks.RetryableError](err); ok {
+	run := c.newStepRun(ctx, e, granted, kinds)
+	done, err := handlerResult(handler(run, *g))
+	if _, ok := marks.Find[*marks.RetryableError](err); ok && !run.summary().unknown {
+		if run.summary().finished { // no record has those steps, so the journal must keep the run
+			return Result{Unprotected: true}, scopeError(err, true)
+		}
 		releaseErr := c.release(ctx, g)
 		ended = releaseErr == nil
 		return Result{Unprotected: true}, scopeError(errors.Join(err, releaseErr.orNil()), true)
@@ -177,6 +193,7 @@ func (c *Client) runUnprotected(ctx context.Context, g *Grant, handler Handler) 
 	if err != nil {
 		return Result{Unprotected: true}, scopeError(err, false)
 	}
+	c.unsavedSteps.remove(g, "")
 	prepared, invalid := c.prepareCompletion(ctx, g, &done)
 	result := Result{Stored: prepared.stored(), Applied: true, Unprotected: true}
 	completed, failed := c.complete(ctx, g, &prepared)

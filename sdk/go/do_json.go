@@ -15,7 +15,8 @@ const jsonType = "application/json"
 const unencodableKey = "warifu-unencodable"
 
 // ErrNoResult matches a [*ResultError]. The event is completed and must not be
-// processed again, but its result is not available. Ack the message.
+// processed again, but its result is not available. Ack the message if Result.Accepted is
+// true. [Step] returns it too, for the result of one step.
 var ErrNoResult = errors.New("the event is completed, but its result is not available")
 
 // ResultError is returned by [DoJSON] when a completed event has no usable JSON
@@ -23,12 +24,17 @@ var ErrNoResult = errors.New("the event is completed, but its result is not avai
 type ResultError struct {
 	// Stored is the stored completion. If its body is missing, Omitted gives the reason.
 	Stored Stored
+	// Step is set if the result is that of a [Step]. The event is then not completed.
+	Step string
 
 	cause error
 }
 
 // Error describes the cause. It does not include the stored body.
 func (e *ResultError) Error() string {
+	if e.Step != "" {
+		return fmt.Sprintf("warifu: step %q has finished, but its result is not available: %v", e.Step, e.cause)
+	}
 	return "warifu: " + ErrNoResult.Error() + ": " + e.cause.Error()
 }
 
@@ -82,7 +88,7 @@ func DoJSON[T any](ctx context.Context, c *Client, e Event, fn func(context.Cont
 }
 
 func noResult(s *Stored, cause error) error {
-	return scopeError[error](&ResultError{*s, cause}, false)
+	return scopeError[error](&ResultError{Stored: *s, cause: cause}, false)
 }
 
 // encodeJSON turns a panic in a MarshalJSON method into an error. The side effect has already

@@ -355,7 +355,7 @@ func TestCancellationBeforeTheHandlerReleasesTheGrant(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		if _, err := c.runGranted(ctx, &claim.Grant, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
+		if _, err := c.runGranted(ctx, new(event("e")), &claim, &claimSettings{}, mustNotRun(t)); !errors.Is(err, context.Canceled) {
 			t.Errorf("runGranted = %v, want context.Canceled", err)
 		}
 		if got := f.record("e").stateOf(); got != warifuv1.State_STATE_RELEASED {

@@ -89,13 +89,14 @@ var (
 // Error describes a failed call.
 type Error struct {
 	// Op is the call that failed: "claim", "complete", "extend", "release",
-	// "lookup", "policy", "reconcile" or "do".
+	// "lookup", "policy", "reconcile", "do", "step" or "save".
 	Op string
 	// Code is the Connect error code, such as "invalid_argument". It is empty if the
 	// error did not come from the server or the transport.
 	Code string
 	// Reason is the server's reason code without its prefix, such as "INVALID_FIELD",
-	// or empty. [Client.Do] sets "RESULT_OMITTED" for an invalid completion.
+	// or empty. [Client.Do] sets "RESULT_OMITTED" for an invalid completion, and "STEP_OPEN" for a
+	// held step whose outcome is unknown.
 	Reason string
 	// Message is a human-readable description.
 	Message string

@@ -251,9 +251,11 @@ type Claim struct {
 	// if there is no record or the record never expires.
 	ExpiresAt time.Time
 
-	doubt    *Doubt             // set for InDoubt if the server allows a recovery
-	progress *progress.Progress // set for a gated claim if the record has any; with InProgress, the claim was deferred
-	resent   bool               // an earlier try of the claim had an unknown outcome
+	doubt          *Doubt             // set for InDoubt if the server allows a recovery
+	progress       *progress.Progress // set for a gated claim if the record has any; with InProgress, the claim was deferred
+	steps          []progress.Step    // set for Granted, and without results with doubt
+	recordConsumer string             // set with steps if the event's consumer is an alias
+	resent         bool               // an earlier try of the claim had an unknown outcome
 }
 
 // Err converts the decision to an error. It returns nil for Granted, for Unprotected
@@ -287,6 +289,9 @@ func (c *Claim) decisionError() *Error {
 		return invalidResponse(opClaim, "the response has no decision")
 	}
 	e := notAppliedError(opClaim, kind)
+	if open := c.stepsWith(progress.Started); len(open) > 0 {
+		e.Message = openStepError(open[0]).Message
+	}
 	e.RetryAfter = c.RetryAfter
 	return e
 }
@@ -307,4 +312,15 @@ type Record struct {
 	Stored        Stored // set for StateCompleted
 	Hold          bool   // lease expiry puts the event in doubt
 	Description   Description
+	// Steps are in the order of their first save. A completed event keeps them.
+	Steps []StepRecord
+}
+
+// StepRecord is what a [Record] has of one step.
+type StepRecord struct {
+	Name string
+	// Finished reports that the step has had its effect, and Open that it is held and may have had it.
+	// With neither, its latest start had no effect.
+	Finished, Open bool
+	SavedAt        time.Time
 }

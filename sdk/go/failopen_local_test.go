@@ -206,7 +206,7 @@ func TestCanceledCallerDoesNotStartItsUnprotectedRun(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if r, err := c.runUnprotected(ctx, &a.Grant, mustNotRun(t)); !errors.Is(err, context.Canceled) || r.Accepted || r.Unprotected {
+		if r, err := c.runUnprotected(ctx, &Event{}, &a, nil, mustNotRun(t)); !errors.Is(err, context.Canceled) || r.Accepted || r.Unprotected {
 			t.Errorf("runUnprotected = %+v, %v; want context.Canceled and no run", r, err)
 		}
 		if s := c.Unprotected(); s.Open != 0 || s.Waiting != 0 {

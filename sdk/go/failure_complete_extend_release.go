@@ -67,7 +67,10 @@ func (c *Client) release(ctx context.Context, g *Grant) *Error {
 		return err
 	}
 	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
-	err := c.requests.release(ctx, g)
+	err := c.deliverSteps(ctx, g.Consumer, g.EventID)
+	if err == nil {
+		err = c.requests.release(ctx, g)
+	}
 	c.noteRelease(g, err)
 	span.endCall(err)
 	return err
@@ -79,7 +82,13 @@ func (c *Client) save(ctx context.Context, g *Grant, f *progress.Failure) *Error
 		return err
 	}
 	ctx, span := c.startSpan(ctx, opRelease, g.Consumer)
-	err := c.requests.save(ctx, g, f)
+	var err *Error
+	if len(f.Steps) > 0 {
+		err = c.saveSteps(ctx, g, f.Steps...)
+	}
+	if conclusive(err) {
+		err = c.requests.save(ctx, g, f)
+	}
 	if f.Release {
 		c.noteRelease(g, err)
 	}

@@ -25,6 +25,7 @@ type pendingCompletion struct {
 	grant   Grant
 	done    preparedCompletion
 	failure *progress.Failure // makes a pending release a save
+	steps   *stepSaver        // set only in the resender for steps
 	// The other fields are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int
@@ -49,12 +50,20 @@ func (p *pendingCompletion) key() leases.Key { return keyOf(p.grant.Consumer, p.
 func (p *pendingCompletion) retained() bool { return p.bytes > 0 }
 
 func (p *pendingCompletion) size() int {
-	return pendingEntryBytes + sizeOfGrant(&p.grant) + sizeOfCompletion(p.done.message(false))
+	n := pendingEntryBytes + sizeOfGrant(&p.grant) + sizeOfCompletion(p.done.message(false))
+	if p.steps != nil {
+		n += sizeOfSteps(p.steps.pending())
+	}
+	if p.failure != nil {
+		n += sizeOfSteps(p.failure.Steps)
+	}
+	return n
 }
 
 // resender holds the unacknowledged completion of each event's latest grant. It delivers those that
 // it retains: in the background, before a redelivery of the event is claimed, and on Close. The
-// client has a second resender for failed releases and saves, which it retains as empty completions.
+// client has a second resender for failed releases and reports of failures, and a third for steps. They retain
+// empty completions.
 type resender struct {
 	policy resendPolicy
 	queue  *resend.Queue[leases.Key, *pendingCompletion] // the retained entries

@@ -3,10 +3,12 @@ package warifu
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 	"uuid"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 // decide gets a claim's decision from the journal if the event has an unreconciled run, and
@@ -28,7 +30,7 @@ func (c *Client) decide(ctx context.Context, e *Event, s claimSettings, record *
 	}
 	err := c.requests.claim(ctx, e, s, record, result)
 	unanswered := mayBeGranted(result, err)
-	if err == nil && s.wait == 0 && result.Stored.Omitted == BatchBudget {
+	if err == nil && s.wait == 0 && result.exceededBatchBudget() {
 		*result = c.fetchOmittedResult(ctx, e, s, record, *result)
 	}
 	undecided := err != nil || result.Decision == Unprotected
@@ -160,13 +162,18 @@ func (c *Client) mustFailClosed(e *Event, s *claimSettings) bool {
 	return denied || s.alreadyRan || c.pending.find(e) != nil
 }
 
-// fetchOmittedResult repeats a duplicate's claim unbatched, because the stored result did not fit
+func (c *Claim) exceededBatchBudget() bool {
+	return c.Stored.Omitted == BatchBudget ||
+		slices.ContainsFunc(c.steps, func(s progress.Step) bool { return Omission(s.Omitted) == BatchBudget })
+}
+
+// fetchOmittedResult repeats a claim unbatched, because the result of the event or of a step did not fit
 // in the batch response. If that fails, it returns the original decision without the result. It
 // returns a grant if the record has meanwhile expired or been removed by an operator.
 func (c *Client) fetchOmittedResult(ctx context.Context, e *Event, s claimSettings, record *warifuv1.Completion, partial Claim) Claim {
-	s.failClosed = true // the event is completed, so it must not fail open
+	s.failClosed = true // the event has run, so it must not fail open
 	full, err := c.requests.claimUnbatched(ctx, e, s, record)
-	if mayBeGranted(&full, err) && full.Decision != Granted && s.generatedID && record == nil {
+	if mayBeGranted(&full, err) && full.Decision != Granted && partial.Decision != Granted && s.generatedID && record == nil {
 		c.abandonClaim(e, s.attemptID, err != nil)
 	}
 	if err != nil || full.Decision != Duplicate && full.Decision != Granted {

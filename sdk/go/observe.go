@@ -139,7 +139,7 @@ func (c *Client) runObserved(ctx context.Context, o *observation, handler Handle
 	running, cancel := context.WithCancel(ctx) // as in runGranted, the handler's context does not outlive Do
 	defer cancel()
 	g := o.grant()
-	done, err := handlerResult(handler(running, g))
+	done, err := handlerResult(handler(&stepRun{Context: running, client: c, grant: g, recordConsumer: g.Consumer}, g))
 	if err != nil {
 		_, retryable := marks.Find[*marks.RetryableError](err)
 		return Result{Unprotected: true}, scopeError(err, retryable)

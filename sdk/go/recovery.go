@@ -3,6 +3,8 @@ package warifu
 import (
 	"context"
 	"time"
+
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 // Doubt identifies an event whose latest attempt may or may not have had its effect.
@@ -11,6 +13,8 @@ type Doubt struct {
 	EventID  string
 	// Attempt is the number of that attempt, starting at 1.
 	Attempt uint32
+	// Step and StepKey are set for a lookup of [WithStepRecovery]. StepKey is what [StepKey] gave the step.
+	Step, StepKey string
 
 	fence int64
 	age   time.Duration // since its lease expired
@@ -31,6 +35,9 @@ type Doubt struct {
 // The consumer's policy must be HOLD, or the call returns [ErrInvalid]. [Client.Record] ignores
 // this option.
 //
+// lookup never completes an event that has steps, which stays in doubt if the effect is found. While
+// a step is open, only [WithStepRecovery] applies.
+//
 // For [DoJSON], return a JSON body with the content type "application/json".
 func WithRecovery(delay time.Duration, lookup func(ctx context.Context, d Doubt) (done Completion, found bool, err error)) ClaimOption {
 	return &recovery{delay, lookup}
@@ -44,30 +51,59 @@ type recovery struct {
 func (r *recovery) applyClaim(s *claimSettings) { s.recovery = r }
 
 func (c *Client) claimOrRecover(ctx context.Context, e *Event, s claimSettings, result *Claim) *Error {
-	if s.recovery == nil {
-		return c.claim(ctx, e, s, nil, result)
-	}
-	if err := c.checkRecovery(ctx, e.Consumer, s.recovery); err != nil {
+	if err := checkStepRecoveries(s.stepRecoveries); err != nil {
 		return err
 	}
-	if err := c.claim(ctx, e, s, nil, result); err != nil || result.doubt == nil {
-		return err
+	if s.recovery != nil {
+		if err := c.checkRecovery(ctx, e.Consumer, s.recovery); err != nil {
+			return err
+		}
 	}
-	inDoubt := *result
-	if left := s.recovery.delay - inDoubt.doubt.age; left > 0 {
+	switch err := c.claim(ctx, e, s, nil, result); {
+	case err != nil || result.doubt == nil:
+		return err
+	case len(result.stepsWith(progress.Started)) > 0:
+		return c.recoverSteps(ctx, e, s, result)
+	case s.recovery != nil:
+		return c.recoverEvent(ctx, e, s, result)
+	}
+	return nil
+}
+
+// takeDoubt empties result and returns what it was. If the delay has not passed, result says to wait.
+func takeDoubt(result *Claim, delay time.Duration) (inDoubt Claim, due bool) {
+	inDoubt, *result = *result, Claim{}
+	if left := delay - inDoubt.doubt.age; left > 0 {
 		*result = Claim{Decision: InProgress, RetryAfter: left}
+		return inDoubt, false
+	}
+	return inDoubt, true
+}
+
+// lookupError keeps only the text. A wrapped Retryable would tell the caller that there was no effect.
+func (c *Claim) lookupError(err error) *Error {
+	failed := c.decisionError()
+	failed.Message = joinMessages(failed.Message, "the lookup failed: "+err.Error())
+	return failed
+}
+
+// recoverEvent looks up the effect of the event in doubt that result describes, and claims it with the answer.
+func (c *Client) recoverEvent(ctx context.Context, e *Event, s claimSettings, result *Claim) *Error {
+	inDoubt, due := takeDoubt(result, s.recovery.delay)
+	if !due {
 		return nil
 	}
-	*result = Claim{}
 	done, found, err := s.recovery.lookup(ctx, *inDoubt.doubt)
 	if found && err == nil {
 		err = checkOutcome(opClaim, &done).orNil()
 	}
 	if err != nil {
-		// Keep only the text. A wrapped Retryable would tell the caller that there was no effect.
-		failed := inDoubt.decisionError()
-		failed.Message = "the lookup failed: " + err.Error()
-		return failed
+		return inDoubt.lookupError(err)
+	}
+	if found && len(inDoubt.stepsWith(progress.Finished)) > 0 {
+		refusal := inDoubt.decisionError()
+		refusal.Message = "the lookup has found the effect, but it cannot complete an event that has steps"
+		return refusal
 	}
 	s.recoverFence, s.alreadyRan = inDoubt.doubt.fence, true
 	if found {

@@ -18,6 +18,7 @@ type (
 	claimCall    = batch.Call[claimItem, *warifuv1.BatchClaimResult]
 	completeCall = batch.Call[completeItem, *warifuv1.BatchCompleteResult]
 	extendCall   = batch.Call[extendItem, *warifuv1.ExtendResult]
+	saveCall     = batch.Call[warifuv1.SaveItem, *warifuv1.SaveResult]
 )
 
 // requester makes the server's calls in terms of the public types. It joins the packages transport,
@@ -28,6 +29,7 @@ type requester struct {
 	claims    *batch.Batcher[claimItem, *warifuv1.BatchClaimResult]
 	completes *batch.Batcher[completeItem, *warifuv1.BatchCompleteResult]
 	extends   *batch.Batcher[extendItem, *warifuv1.ExtendResult]
+	saves     *batch.Batcher[warifuv1.SaveItem, *warifuv1.SaveResult]
 	// shortExtends has its own senders, so that short leases do not wait for requests that are not hedged.
 	shortExtends *batch.Batcher[extendItem, *warifuv1.ExtendResult]
 	hedgeDelay   time.Duration
@@ -51,6 +53,7 @@ func newRequester(cfg *config, callers func() int64, background *sync.WaitGroup,
 	r.claims = batch.New(batching, opClaim, r.sendClaims)
 	r.completes = batch.New(batching, opComplete, r.sendCompletes)
 	r.extends = batch.New(batching, opExtend, r.sendExtends)
+	r.saves = batch.New(batching, opSave, r.sendSaves)
 	r.shortExtends = batch.New(batching, opExtend, r.sendShortExtends)
 	if conn.Streams != nil && cfg.adaptiveSenders {
 		batch.ShareLane(r.claims, r.completes)

@@ -47,7 +47,7 @@ func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt
 	}
 	result := Claim{
 		Accepted: r.GetAccepted(), OwnAttempt: r.GetOwnAttempt(),
-		RetryAfter: r.GetRetryAfter().AsDuration(), ExpiresAt: timeOf(r.GetExpiresAt()),
+		RetryAfter: r.GetRetryAfter().AsDuration(), ExpiresAt: timeOf(r.GetExpiresAt()), recordConsumer: strings.Clone(r.GetRecordConsumer()),
 	}
 	switch r.GetDecision() {
 	case warifuv1.Decision_DECISION_GRANTED:
@@ -56,6 +56,9 @@ func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt
 			return Claim{}, err
 		}
 		result.Decision, result.Grant = Granted, grant
+		if result.steps, err = readSteps(r.GetSteps()); err != nil {
+			return Claim{}, err
+		}
 		if request.GetGate() != nil {
 			result.progress = readProgress(r.GetProgress())
 		}
@@ -76,6 +79,10 @@ func readClaim(request *warifuv1.ClaimRequest, r *warifuv1.ClaimResponse, sentAt
 		result.Decision = Mismatch
 	case warifuv1.Decision_DECISION_IN_DOUBT:
 		result.Decision, result.doubt = InDoubt, readDoubt(request, r.GetDoubt())
+		var err *Error
+		if result.steps, err = readSteps(r.GetSteps()); err != nil {
+			return Claim{}, err
+		}
 	case warifuv1.Decision_DECISION_TOO_OLD:
 		result.Decision = TooOld
 	case warifuv1.Decision_DECISION_UNPROTECTED:
@@ -232,6 +239,12 @@ func readLookup(consumer, eventID string, r *warifuv1.LookupResponse) (Record, *
 		ClaimedAt:   timeOf(m.GetClaimedAt()), GrantedAt: timeOf(m.GetGrantedAt()), LeaseUntil: timeOf(m.GetLeaseUntil()),
 		ExpiresAt: timeOf(m.GetExpiresAt()), EventTime: timeOf(m.GetEventTime()),
 		Hold: m.GetOnLeaseLoss() == warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD,
+	}
+	for _, s := range m.GetSteps() {
+		rec.Steps = append(rec.Steps, StepRecord{
+			Name: s.GetName(), SavedAt: timeOf(s.GetSavedAt()),
+			Finished: s.GetStatus() == warifuv1.StepStatus_STEP_STATUS_FINISHED, Open: s.GetStatus() == warifuv1.StepStatus_STEP_STATUS_STARTED,
+		})
 	}
 	if rec.State != StateCompleted {
 		return rec, nil

@@ -40,6 +40,7 @@ func (i *claimItem) fill(e *Event, s *claimSettings, record *warifuv1.Completion
 		r.OnUnavailable = warifuv1.OnUnavailable_ON_UNAVAILABLE_FAIL_CLOSED
 	}
 	r.RecoverFence, r.Observed, r.HasAlternative = s.recoverFence, s.observed, s.hasAlternative
+	r.RecoveredSteps = stepReports(s.recoveredSteps)
 	if r.Gate = nil; s.gate != nil {
 		i.gate.CrashesMax, i.gate.Restart, i.gate.ExpectedAttempt = s.gate.CrashesMax, s.gate.Restart, s.gate.ExpectedAttempt
 		r.Gate = &i.gate
@@ -81,7 +82,7 @@ func (i *claimItem) fillDigests(ds []Digest) []*warifuv1.Digest {
 func (i *claimItem) reset() {
 	r := &i.request
 	r.Consumer, r.EventId, r.AttemptId, r.HistoryTraceId, r.Record, r.Digests = "", "", "", "", nil, nil
-	r.HistoryOperation, r.HistoryReference = "", ""
+	r.HistoryOperation, r.HistoryReference, r.RecoveredSteps = "", "", nil
 	for n := range i.digests {
 		i.digests[n].Scheme, i.digests[n].Value = "", nil
 	}
@@ -175,7 +176,7 @@ func sizeOfClaim(e *Event, s *claimSettings, record *warifuv1.Completion) int {
 	for i := range e.Digests {
 		n += itemOverheadBytes + len(e.Digests[i].Scheme) + len(e.Digests[i].Value)
 	}
-	return n + sizeOfCompletion(record)
+	return n + sizeOfCompletion(record) + sizeOfSteps(s.recoveredSteps)
 }
 
 func sizeOfGrant(g *Grant) int {

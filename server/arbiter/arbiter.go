@@ -1,5 +1,6 @@
 // Package arbiter batches requests to the store and applies the rules of storage/claim. A request,
-// or item, is a claim, a lookup, a save or a transition (a completion, lease extension or release).
+// or item, is a claim, a lookup, the save of a failure or a transition (such as a completion or the
+// save of a step).
 // For each batch the arbiter calls the store, decides each item, performs any writes that the decisions
 // need, and decides again on the result.
 //
@@ -14,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"iter"
 	"math/rand/v2"
 	"sync"
@@ -147,6 +149,7 @@ type Arbiter struct {
 	saves       *lane[Save, Replied]
 	lookups     *lane[claim.Key, storage.Found]
 	waits       *waitTable
+	steps       stepCache
 	started     chan struct{}
 	once        sync.Once
 }
@@ -163,6 +166,7 @@ func New(cfg Config) (*Arbiter, error) {
 		saves:       newLane("save", &cfg, storage.ErrUnknown, saveKey, failReplied),
 		lookups:     newLane("lookup", &cfg, storage.ErrUnavailable, lookupKey, failFound),
 		waits:       newWaitTable(cfg.WaitersPerKeyMax, cfg.WaitersMax),
+		steps:       stepCache{seed: maphash.MakeSeed()},
 		started:     make(chan struct{}),
 	}
 	if cfg.ShareTransactions {
@@ -222,8 +226,13 @@ func (a *Arbiter) ClaimOne(ctx context.Context, req claim.Request) Answered {
 }
 
 // Transition returns one result per transition. Transitions of the same key are applied in order.
-// More than claim.BatchItemsMax transitions fail with storage.ErrBatchTooLarge.
+// More than claim.BatchItemsMax transitions fail with storage.ErrBatchTooLarge. It sets the Base of their steps.
 func (a *Arbiter) Transition(ctx context.Context, ts []claim.Transition) []Replied {
+	for i := range ts {
+		if ts[i].Kind == claim.SaveSteps {
+			a.steps.guess(&ts[i])
+		}
+	}
 	return a.transitions.do(ctx, ts)
 }
 

@@ -3,6 +3,7 @@ package arbiter
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -13,16 +14,41 @@ type Save struct {
 	claim.Save
 	// Basis, if set, must still be current for the reply to be Stale.
 	Basis *claim.Basis
+	// Steps, if set, is saved in place of a failure.
+	Steps *claim.StepChange
 }
 
 type saveBatch = batch[Save, Replied]
 
 func saveKey(s *Save) *claim.Key { return &s.Key }
 
-// Save returns one result per save. Saves of the same key are applied in order. More than
-// claim.BatchItemsMax saves fail with storage.ErrBatchTooLarge.
+// Save returns one result per save. Steps are saved first, in the batches of other transitions. Otherwise,
+// saves of the same key are applied in order. More than claim.BatchItemsMax saves of either kind fail with
+// storage.ErrBatchTooLarge.
 func (a *Arbiter) Save(ctx context.Context, saves []Save) []Replied {
-	return a.saves.do(ctx, saves)
+	steps := make([]claim.Transition, 0, len(saves))
+	var failures []Save
+	for i := range saves {
+		if s := &saves[i]; s.Steps != nil {
+			steps = append(steps, claim.Transition{Kind: claim.SaveSteps, Key: s.Key, Attempt: s.Attempt, Fence: s.Fence, Basis: s.Basis, Steps: s.Steps})
+		} else {
+			failures = append(failures, *s)
+		}
+	}
+	if len(steps) == 0 {
+		return a.saves.do(ctx, failures)
+	}
+	replies := a.Transition(ctx, steps)
+	if len(failures) == 0 {
+		return replies
+	}
+	failed := a.saves.do(ctx, failures)
+	for i := range saves {
+		if saves[i].Steps == nil {
+			replies, failed = slices.Insert(replies, i, failed[0]), failed[1:]
+		}
+	}
+	return replies
 }
 
 // saveBatch reads the records, and then calls Replace for the saves that need a write. An item that

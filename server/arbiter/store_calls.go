@@ -113,7 +113,7 @@ func decide(b *claimBatch, i int32, found *storage.Found) (int32, claim.Step) {
 	return none, claim.Step{}
 }
 
-// transitionBatch sends a batch of transitions (completions, lease extensions and releases) to the
+// transitionBatch sends a batch of transitions to the
 // store. Items that need a further write stay unfinished and are requeued.
 func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 	ts := b.storeRequests()
@@ -131,7 +131,9 @@ func (a *Arbiter) transitionBatch(ctx context.Context, b *transitionBatch) {
 		next := head
 		if t := b.req(head); f.Applied {
 			b.answer(head).Reply = t.Applied(&f.Record, f.Now)
-			if next = b.items[head].next; t.Kind != claim.Extend {
+			if next = b.items[head].next; t.Kind == claim.SaveSteps {
+				a.steps.put(t, f.Record.Steps)
+			} else if t.Kind != claim.Extend {
 				a.waits.wake(&t.Key)
 			}
 		}

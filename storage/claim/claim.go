@@ -206,6 +206,12 @@ type Record struct {
 	// Progress encodes the crashes and the retry schedule. It is opaque to drivers, and is nil unless the
 	// record is unfinished and an attempt has failed, crashed or been retried. DecodeProgress decodes it.
 	Progress []byte
+	// Steps encodes the name, status and time of each step, and outlasts the completion. StepResults encodes
+	// their results, and is nil once the event is finished. Like a completion's body, it is left out of
+	// lists. Both are opaque to drivers. DecodeSteps and DecodeStepResults decode them.
+	Steps, StepResults []byte
+	// StepState sums the steps up. It is NoSteps once the event is finished.
+	StepState StepState
 }
 
 // Live reports whether the record's attempt holds an unexpired lease.
@@ -220,10 +226,13 @@ func (r *Record) InGrace(now Time) bool { return r.Lapsed(now) && now < r.GraceU
 // forfeited reports whether the holder's lease and any grace period after it are over.
 func (r *Record) forfeited(now Time) bool { return r.Lapsed(now) && now >= r.GraceUntil }
 
-// Effective returns the state that decisions use. An expired lease under HOLD counts as InDoubt
+// Held reports whether an expired lease allows no other attempt: under HOLD, and while a step is open.
+func (r *Record) Held() bool { return r.Policy.Hold || r.StepState == StepOpen }
+
+// Effective returns the state that decisions use. The expired lease of a held record counts as InDoubt
 // even before the lease monitor, a background job, has stored that state.
 func (r *Record) Effective(now Time) State {
-	if r.forfeited(now) && r.Policy.Hold {
+	if r.forfeited(now) && r.Held() {
 		return InDoubt
 	}
 	return r.State
@@ -233,8 +242,10 @@ func (r *Record) Effective(now Time) State {
 // or will be in doubt: the lease monitor may store that state much later.
 func (r *Record) Expirable(now Time) bool {
 	switch r.Effective(now) {
-	case Completed, Released, Forgotten:
+	case Completed, Forgotten:
 		return true
+	case Released:
+		return !r.EndsInDoubt()
 	case InProgress:
 		return r.forfeited(now) && !r.EndsInDoubt()
 	case Absent, InDoubt:
@@ -258,14 +269,21 @@ func (r *Record) AtCap() bool {
 	return r.Policy.AttemptsMax > 0 && r.Attempt >= r.Policy.AttemptsMax
 }
 
-// EndsInDoubt reports whether the record will be in doubt when its lease expires, rather than
-// available to another attempt.
+// EndsInDoubt reports whether the record will be in doubt unless a worker acts: when its lease expires, or,
+// if only its steps are the reason, in place of its expiry.
 func (r *Record) EndsInDoubt() bool {
-	return r.State == InProgress && (r.Policy.Hold || r.AtCap())
+	return r.leaseEndsInDoubt() || r.StepState != NoSteps && (r.State == InProgress || r.State == Released)
+}
+
+func (r *Record) leaseEndsInDoubt() bool { return r.State == InProgress && (r.Held() || r.AtCap()) }
+
+// dueForDoubt is Overdue without the grace period.
+func (r *Record) dueForDoubt(now Time) bool {
+	return r.leaseEndsInDoubt() && now >= r.LeaseUntil || r.EndsInDoubt() && now >= r.ExpiresAt
 }
 
 // Overdue reports whether the lease monitor should put the record in doubt.
-func (r *Record) Overdue(now Time) bool { return r.EndsInDoubt() && r.forfeited(now) }
+func (r *Record) Overdue(now Time) bool { return r.dueForDoubt(now) && !r.InGrace(now) }
 
 // Owner reports whether the attempt ID and fencing token are those of the record's latest grant.
 func (r *Record) Owner(a AttemptID, f Fence) bool {

@@ -48,6 +48,8 @@ type Request struct {
 	Basis *Basis
 	// Recover is the fence of an attempt in doubt whose effect the caller has looked up, or 0.
 	Recover Fence
+	// Lookups holds what the caller has found out about that attempt's open steps, or nil.
+	Lookups *StepChange
 	Lease   time.Duration
 	Policy  Policy // the current policy, which a first claim copies to the record
 	// AcceptNoCommonScheme accepts digests that share no scheme with the stored ones. By default
@@ -96,6 +98,7 @@ type Answer struct {
 	Completion *Completion   // DUPLICATE
 	Doubt      *Doubt        // IN_DOUBT: nil if the requesting attempt cannot recover the event
 	Standing   *Standing     // DEFERRED, and GRANTED if the record has progress
+	Steps      []StepRecord  // GRANTED, and without results with a Doubt
 }
 
 // Step is the result of Decide: a final Answer, an Insert of a new record, or a Swap, which is a
@@ -164,7 +167,7 @@ func decideInProgress(rec *Record, r *Request, now Time, own bool) Step {
 		return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.LeaseUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
 	case rec.InGrace(now) && !own:
 		return finalStep(Answer{Decision: HeldByOther, RetryAfter: rec.GraceUntil.Sub(now), ExpiresAt: rec.ExpiresAt})
-	case rec.Policy.Hold:
+	case rec.Held():
 		return decideInDoubt(rec, r, now, own)
 	case own:
 		return regrant(Renew, rec, r, now)
@@ -182,6 +185,9 @@ func regrant(kind SwapKind, rec *Record, r *Request, now Time) Step {
 	if r.Restored != 0 && rec.GrantedAt <= r.Restored && rec.retriedAt() <= r.Restored {
 		return finalStep(Answer{Decision: TooOld})
 	}
+	if kind == TakeOver && rec.Overdue(now) { // its steps have kept it from expiring
+		return swapStep(PutInDoubt, rec, r)
+	}
 	if kind == TakeOver {
 		return takeOverStep(rec, r, now)
 	}
@@ -196,7 +202,7 @@ func finalStep(a Answer) Step { return Step{Answer: a} }
 func grant(rec *Record, now Time) Answer {
 	a := Answer{
 		Decision: Granted, Takeover: rec.Takeover, Attempt: rec.Attempt, Fence: rec.Fence,
-		Lease: rec.leaseLeft(now), ExpiresAt: rec.ExpiresAt,
+		Lease: rec.leaseLeft(now), ExpiresAt: rec.ExpiresAt, Steps: rec.StepsWithResults(),
 	}
 	if len(rec.Progress) > 0 {
 		a.Standing = new(rec.Standing(now))

@@ -15,6 +15,8 @@ const (
 	MetadataBytesMax  = 4 << 10
 	ResultBytesMax    = 512 << 10 // hard cap; consumers have 256 KiB by default
 	NoteBytesMax      = 128
+	StepsMax          = 100
+	StepNameBytesMax  = 128
 	BatchItemsMax     = 500
 	BatchBytesMax     = 1 << 20
 	ReplyBodyBytesMax = 1 << 20

@@ -16,7 +16,7 @@ const (
 	TakeOver                 // grant to another attempt after a release or lease expiry, or to recover
 	Renew                    // give the same attempt a new lease after its lease expired
 	RecordOwn                // store a one-shot claim's completion when its attempt already has the grant
-	PutInDoubt               // the lease expired under HOLD or at the attempt cap
+	PutInDoubt               // see Record.Overdue
 	ResolveComplete          // admin: in progress, released or in doubt -> completed
 	ResolveRetry             // admin: unfinished -> released, with no crashes and no schedule
 	Forget                   // admin: discard the result, so that the event can run again
@@ -60,6 +60,8 @@ type Swap struct {
 	Progress []byte
 	// Release makes SaveProgress release the grant too.
 	Release bool
+	// Steps, if set, makes TakeOver or ResolveRetry change the steps that were read.
+	Steps *StepChange
 }
 
 // NewSwap returns a swap that expects rec's fence and version. req may be nil if the kind does not
@@ -74,6 +76,9 @@ func NewSwap(kind SwapKind, rec *Record, req *Request) Swap {
 		s.History = req.AppendHistory(nil)
 	case kind == TakeOver && req != nil:
 		s.History = historyAfterGrant(rec, req)
+		if req.Lookups != nil && rec.StepState == StepOpen {
+			s.Steps = req.Lookups.on(rec)
+		}
 	case kind == ResolveRetry: // the attempt counts as reported, so that its delayed save cannot undo the retry
 		s.Progress = (&Progress{Reported: rec.Attempt}).Encode()
 	}
@@ -132,6 +137,17 @@ func (r *Record) completeOneShot(req *Request, now Time) {
 
 func (r *Record) complete(c *Completion, now Time) {
 	r.State, r.Completion, r.EndedAt, r.Progress = Completed, c, now, nil
+	r.StepState, r.StepResults = NoSteps, nil
+}
+
+// release ends the grant. With an open step it only ends the lease, which puts the event in doubt. The lease
+// monitor then stores that state, and reports it like any other.
+func (r *Record) release(now, dated Time) {
+	if r.StepState == StepOpen {
+		r.LeaseUntil = min(r.LeaseUntil, now)
+		return
+	}
+	r.State, r.EndedAt = Released, dated
 }
 
 // Apply returns the updated record. If the guard fails it returns false, and the store must change
@@ -152,6 +168,9 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 	if s.Kind.SetsProgress() {
 		next.Progress = s.Progress
 	}
+	if s.Steps != nil {
+		next.applySteps(s.Steps.Plan())
+	}
 	switch s.Kind {
 	case BeginAnew:
 		next = FreshDated(s.Request, now, dated, max(floor, cur.Fence+1))
@@ -168,7 +187,7 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 	case ResolveComplete:
 		next.complete(s.Result, dated)
 	case ResolveRetry:
-		next.State, next.EndedAt = Released, dated
+		next.release(now, dated)
 	case Forget:
 		next.forget(dated)
 	case Slide:
@@ -179,7 +198,7 @@ func (s *Swap) ApplyDated(cur *Record, now, dated Time, floor Fence) (Record, bo
 		next.redate(now)
 	case SaveProgress:
 		if s.Release {
-			next.State, next.EndedAt = Released, dated
+			next.release(now, dated)
 		}
 	case NoSwap:
 		return Record{}, false
@@ -198,13 +217,13 @@ func (s *Swap) guard(cur *Record, now Time) bool {
 	case BeginAnew:
 		return (cur.State == Forgotten || cur.Expired(now)) && now < s.Request.InsertBefore
 	case TakeOver:
-		return cur.State == Released || (cur.Lapsed(now) && !cur.Policy.Hold && !cur.AtCap()) || s.Request.recovers(cur, now)
+		return cur.State == Released || (cur.Lapsed(now) && !cur.leaseEndsInDoubt()) || s.Request.recovers(cur, now)
 	case Renew:
-		return cur.Lapsed(now) && !cur.Policy.Hold && cur.AttemptID == s.Request.Attempt
+		return cur.Lapsed(now) && !cur.Held() && cur.AttemptID == s.Request.Attempt
 	case RecordOwn:
 		return cur.State == InProgress && cur.AttemptID == s.Request.Attempt
 	case PutInDoubt:
-		return cur.Lapsed(now) && cur.EndsInDoubt()
+		return cur.dueForDoubt(now)
 	case ResolveComplete:
 		return cur.unfinished() && cur.Effective(now) == cmp.Or(s.Expected, InDoubt) && !cur.Expired(now)
 	case ResolveRetry, SaveProgress:
@@ -237,9 +256,10 @@ func (r *Record) takeOver(s *Swap, now Time, floor Fence) {
 	r.completeOneShot(req, now)
 }
 
-// forget drops the digests, the result and the progress. It keeps the fence and the attempt ID, so that a delayed
+// forget drops the digests, the result, the progress and the steps. It keeps the fence and the attempt ID, so that a delayed
 // request from that attempt cannot recreate the record.
 func (r *Record) forget(now Time) {
 	r.State, r.EndedAt = Forgotten, now
 	r.Completion, r.Digests, r.EventTime, r.Progress = nil, nil, 0, nil
+	r.StepState, r.Steps, r.StepResults = NoSteps, nil, nil
 }

@@ -1,6 +1,7 @@
 package claim
 
 import (
+	"bytes"
 	"math"
 	"time"
 )
@@ -15,6 +16,8 @@ const (
 	Release
 	// Abandon releases an attempt whose client never received the grant, and so has no fence.
 	Abandon
+	// SaveSteps stores reports of steps.
+	SaveSteps
 )
 
 // Transition is a write by a grant's owner. Attempt must match the record, and so must Fence unless
@@ -26,21 +29,23 @@ type Transition struct {
 	Fence      Fence
 	Lease      time.Duration // for Extend, measured from the store's current time
 	Completion *Completion   // for Complete
+	Steps      *StepChange   // for SaveSteps
 	Basis      *Basis        // if set, must still be current for the reply to be Stale
 }
 
 // Status is the result of a transition.
 type Status uint8
 
-// The statuses of a transition. Stale and ResultConflict change nothing.
+// The statuses of a transition. Only OK changes anything.
 const (
 	NoStatus Status = iota
 	OK
 	Stale
 	ResultConflict
+	TooManySteps // the API returns it as an error
 )
 
-var statusNames = [...]string{"NONE", "OK", "STALE", "RESULT_CONFLICT"}
+var statusNames = [...]string{"NONE", "OK", "STALE", "RESULT_CONFLICT", "TOO_MANY_STEPS"}
 
 // String returns the status's name in the API.
 func (s Status) String() string { return enumName(statusNames[:], uint8(s)) }
@@ -77,6 +82,8 @@ func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, chan
 		return t.extend(cur, now, dated)
 	case Release:
 		return t.release(cur, now, dated)
+	case SaveSteps:
+		return t.saveSteps(cur, now, dated)
 	case Abandon:
 	}
 	return Record{}, false, t.stale(cur, now)
@@ -84,7 +91,11 @@ func (t *Transition) ApplyDated(cur *Record, now, dated Time) (next Record, chan
 
 // Explain returns the reply for a transition that the store did not apply. It also reports whether
 // the caller should retry, because the record has since changed so that the transition would apply.
+// It rebases a save of steps on the record for that retry.
 func (t *Transition) Explain(cur *Record, now Time) (reply Reply, again bool) {
+	if t.Kind == SaveSteps {
+		t.Steps = t.Steps.on(cur)
+	}
 	_, changed, reply := t.Apply(cur, now)
 	return reply, changed
 }
@@ -136,24 +147,59 @@ func (t *Transition) extend(cur *Record, now, dated Time) (Record, bool, Reply) 
 }
 
 func (t *Transition) release(cur *Record, now, dated Time) (Record, bool, Reply) {
-	switch cur.State {
-	case InProgress, InDoubt:
+	switch {
+	case cur.releasable(now):
 		next := *cur
-		next.State, next.EndedAt = Released, dated
+		next.release(now, dated)
 		return t.changed(next, now, dated)
-	case Released:
+	case cur.unfinished():
 		return Record{}, false, t.Applied(cur, now)
-	case Absent, Completed, Forgotten:
 	}
 	return Record{}, false, t.stale(cur, now)
+}
+
+// releasable reports whether a release would change the record.
+func (r *Record) releasable(now Time) bool {
+	if r.StepState == StepOpen {
+		return r.Live(now)
+	}
+	return r.State == InProgress || r.State == InDoubt
+}
+
+// saveSteps writes only if the change is based on the record's steps. Otherwise it has no status, and
+// Explain gives the reply.
+func (t *Transition) saveSteps(cur *Record, now, dated Time) (Record, bool, Reply) {
+	if !cur.unfinished() || t.Steps.Starts() && !cur.Live(now) {
+		return Record{}, false, t.stale(cur, now)
+	}
+	if !bytes.Equal(cur.Steps, t.Steps.Base) {
+		return Record{}, false, Reply{}
+	}
+	plan := t.Steps.Plan()
+	if !plan.Writes() {
+		return Record{}, false, Reply{Status: plan.Status, State: cur.Effective(now), ExpiresAt: cur.ExpiresAt}
+	}
+	next := *cur
+	next.applySteps(plan)
+	if cur.State == InDoubt && cur.StepState == StepOpen && !next.Held() && !next.AtCap() { // the step was the only doubt
+		next.State, next.EndedAt = InProgress, 0
+	}
+	// The record may join an index of leases now, and their readers have passed its old expiry.
+	if next.State == InProgress {
+		next.LeaseUntil = max(next.LeaseUntil, now)
+	}
+	return t.changed(next, now, dated)
 }
 
 // abandon replies OK only if it writes. Clients resend it until the event is completed, because the
 // attempt's claim may still be in flight.
 func (t *Transition) abandon(cur *Record, now, dated Time) (Record, bool, Reply) {
-	if cur.AttemptID == t.Attempt && (cur.State == InProgress || cur.State == InDoubt) {
+	if cur.AttemptID == t.Attempt && cur.releasable(now) {
 		next := *cur
-		next.State, next.EndedAt, next.Abandoned = Released, dated, true
+		if next.release(now, dated); cur.StepState == StepOpen { // the attempt has run after all
+			return t.changed(next, now, dated)
+		}
+		next.Abandoned = true
 		// The attempt never ran, so it must not count towards the cap. Its number is not reused,
 		// because consumers take attempt 1 to mean that the event had no record.
 		if limit := next.Policy.AttemptsMax; limit > 0 && limit < math.MaxUint32 {

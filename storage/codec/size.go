@@ -15,7 +15,7 @@ const RecordBytesFixed = 200
 // the result body, which need not be loaded in r.
 func RecordBytes(r *claim.Record, bodyBytes int64) int64 {
 	n := RecordBytesFixed + bodyBytes + int64(len(r.Key.Consumer)+len(r.Key.EventID))
-	n += digestsBytes(r.Digests) + int64(len(r.Progress))
+	n += digestsBytes(r.Digests) + int64(len(r.Progress)+len(r.StepResults))
 	if r.Completion != nil {
 		n += int64(len(r.Completion.ContentType)) + metadataBytes(r.Completion.Metadata)
 	}

@@ -128,14 +128,24 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
-	return s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
+	found, err := s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
 		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
-			next, changed, _ := ts[i].ApplyDated(cur, at.Now, at.Latest())
-			if at.Behind() && !changed && ts[i].Kind == claim.Extend { // after the clock jumped back, store time cannot prove that the lease expired
+			t := ts[i]
+			if t.Kind == claim.SaveSteps && s.disk.dropsBodies() {
+				t.Steps = t.Steps.WithoutResults(claim.StoreFull)
+			}
+			next, changed, _ := t.ApplyDated(cur, at.Now, at.Latest())
+			if at.Behind() && !changed && t.Kind == claim.Extend { // after the clock jumped back, store time cannot prove that the lease expired
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}
 			return next, changed, nil
 		})
+	for i := range found {
+		if found[i].Applied && ts[i].Kind == claim.SaveSteps {
+			found[i].Record.StepResults = nil
+		}
+	}
+	return found, err
 }
 
 // Replace implements storage.Store.

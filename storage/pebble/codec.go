@@ -21,7 +21,24 @@ const (
 	flagBodySeparate // the result body is stored under a separate key
 	flagHistory      // the record includes a history of attempts
 	flagProgress     // the record includes progress; only format 4 stores have it
+	flagSteps        // likewise for steps and their results
 )
+
+// stepStateShift places a record's StepState in the two remaining bits of its flags.
+const stepStateShift = 6
+
+// stateFlags returns the flags that a record's effective state depends on.
+func stateFlags(r *claim.Record) byte {
+	flags := byte(r.StepState) << stepStateShift
+	if r.Policy.Hold {
+		flags |= flagHold
+	}
+	return flags
+}
+
+func setStateFlags(r *claim.Record, flags byte) {
+	r.Policy.Hold, r.StepState = flags&flagHold != 0, claim.StepState(flags>>stepStateShift)
+}
 
 // stateOffset locates a record's state, so that it can be read without decoding.
 const stateOffset = 2
@@ -29,10 +46,7 @@ const stateOffset = 2
 // appendRecord encodes r without its key. With separateBody, it also omits the result body. Most
 // times are encoded relative to ClaimedAt, which keeps the varints short.
 func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
-	var flags byte
-	if r.Policy.Hold {
-		flags |= flagHold
-	}
+	flags := stateFlags(r)
 	if r.Completion != nil {
 		flags |= flagCompletion
 	}
@@ -44,6 +58,9 @@ func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	}
 	if len(r.Progress) > 0 {
 		flags |= flagProgress
+	}
+	if len(r.Steps) > 0 {
+		flags |= flagSteps
 	}
 	dst = append(dst, recordFormat, flags, byte(r.State), codec.Takeover(r))
 	dst = append(dst, r.AttemptID[:]...)
@@ -57,6 +74,9 @@ func appendRecord(dst []byte, r *claim.Record, separateBody bool) []byte {
 	}
 	if len(r.Progress) > 0 {
 		dst = codec.AppendBytes(dst, r.Progress)
+	}
+	if len(r.Steps) > 0 {
+		dst = codec.AppendBytes(codec.AppendBytes(dst, r.Steps), r.StepResults)
 	}
 	if r.Completion != nil {
 		dst = appendCompletion(dst, r.Completion, separateBody)
@@ -104,12 +124,15 @@ func decodeRecord(r *claim.Record, key claim.Key, value []byte) (separateBody bo
 	flags := value[1]
 	r.Key = key
 	d.head(r, value)
-	r.Digests, r.History, r.Progress = d.Digests(), nil, nil
+	r.Digests, r.History, r.Progress, r.Steps, r.StepResults = d.Digests(), nil, nil, nil, nil
 	if flags&flagHistory != 0 {
 		r.History = codec.Clone(d.Bytes())
 	}
 	if flags&flagProgress != 0 {
 		r.Progress = codec.Clone(d.Bytes())
+	}
+	if flags&flagSteps != 0 {
+		r.Steps, r.StepResults = codec.Clone(d.Bytes()), codec.Clone(d.Bytes())
 	}
 	if flags&flagCompletion != 0 {
 		r.Completion = d.completion(flags&flagBodySeparate != 0)
@@ -136,7 +159,7 @@ func isFirstVersion(value []byte) bool {
 	return version == 1
 }
 
-// summarize decodes a record except for its digests, history, progress and completion. It does not allocate.
+// summarize decodes a record except for its digests, history, progress, steps and completion. It does not allocate.
 func summarize(r *claim.Record, value []byte) error {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return errBadRecord
@@ -160,7 +183,7 @@ func (d *decoder) head(r *claim.Record, value []byte) {
 	r.Attempt = uint32(d.Uvarint())
 	d.times(r)
 	d.policy(&r.Policy)
-	r.Policy.Hold = value[1]&flagHold != 0
+	setStateFlags(r, value[1])
 }
 
 func (d *decoder) times(r *claim.Record) {

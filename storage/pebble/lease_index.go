@@ -25,7 +25,7 @@ func compareLeases(a, b lease) int {
 	return cmp.Or(cmp.Compare(a.until, b.until), cmp.Compare(a.key, b.key))
 }
 
-// leaseIndex lists the leases whose expiry would put their records in doubt, ordered by expiry. It
+// leaseIndex lists the leases of the records that end in doubt, ordered by expiry. It
 // exists only in memory, and loadLeases rebuilds it at startup. Store.mu guards it.
 //
 // A write during that rebuild can leave a stale entry, so Store.Lapsed checks each expired entry
@@ -90,9 +90,9 @@ func (l *leaseIndex) apply(changes []leaseChange) {
 }
 
 // storedLease returns the index entry for an encoded record, if it needs one. It decodes only
-// records that are in progress.
+// records that are unfinished.
 func storedLease(encoded, value []byte) (x lease, ok bool, err error) {
-	if len(value) > stateOffset && claim.State(value[stateOffset]) != claim.InProgress {
+	if len(value) > stateOffset && !isUnfinished(value) {
 		return lease{}, false, nil
 	}
 	var rec claim.Record
@@ -198,6 +198,7 @@ func (s *Store) lapsed(after lease, limit int, now claim.Time) (storage.Lapses, 
 		case !rec.EndsInDoubt() || rec.LeaseUntil != x.until:
 			stale = append(stale, x)
 		case rec.Overdue(now):
+			rec.StepResults = nil
 			out.Records = append(out.Records, rec)
 		}
 	}

@@ -118,6 +118,7 @@ func addToPage(page *storage.Page, rec *claim.Record, l *storage.List) {
 		c.Body = nil
 		rec.Completion = &c
 	}
+	rec.StepResults = nil
 	page.Records = append(page.Records, *rec)
 }
 

@@ -52,11 +52,7 @@ func appendIndexedKey(dst, entry []byte) []byte {
 
 // appendSummary encodes an index entry's value: the fields that determine a record's state.
 func appendSummary(dst []byte, r *claim.Record) []byte {
-	var flags byte
-	if r.Policy.Hold {
-		flags = flagHold
-	}
-	dst = append(dst, byte(r.State), flags)
+	dst = append(dst, byte(r.State), stateFlags(r))
 	dst = binary.AppendUvarint(dst, uint64(r.Attempt))
 	dst = binary.AppendUvarint(dst, uint64(r.Policy.AttemptsMax))
 	dst = binary.AppendVarint(dst, int64(r.LeaseUntil))
@@ -68,7 +64,8 @@ func decodeSummary(r *claim.Record, value []byte) error {
 	if len(value) < 2 {
 		return errBadRecord
 	}
-	*r = claim.Record{State: claim.State(value[0]), Policy: claim.Policy{Hold: value[1]&flagHold != 0}}
+	*r = claim.Record{State: claim.State(value[0])}
+	setStateFlags(r, value[1])
 	d := codec.NewReader(value[2:])
 	r.Attempt = uint32(d.Uvarint())
 	r.Policy.AttemptsMax = uint32(d.Uvarint())

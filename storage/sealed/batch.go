@@ -18,13 +18,16 @@ type batchMethod[I any] struct {
 	// withCompletion returns a copy of the item with another completion. It must not modify the
 	// caller's data.
 	withCompletion func(I, *claim.Completion) I
-	call           func(context.Context, []I) ([]storage.Found, error)
+	// steps returns the item's field for a change of steps. It is nil if I has none.
+	steps func(*I) **claim.StepChange
+	call  func(context.Context, []I) ([]storage.Found, error)
 }
 
 // runBatch encrypts the items' results, calls the wrapped store and decrypts the returned records.
 // An item that gets an error from sealAll is not sent to the store.
 func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMethod[I]) ([]storage.Found, error) {
-	send, stored, out := s.sealAll(ctx, len(items), func(i int) (*claim.Key, *claim.Completion, binding) {
+	items, failed := sealSteps(ctx, s, items, &method)
+	send, stored, out := s.sealAll(ctx, len(items), failed, func(i int) (*claim.Key, *claim.Completion, binding) {
 		c, b := method.completion(&items[i])
 		return method.key(&items[i]), c, b
 	})
@@ -74,12 +77,16 @@ func runBatch[I any](ctx context.Context, s *Store, items []I, method batchMetho
 
 // sealAll encrypts the items' completions. It returns the indexes of the items to send, each item's
 // completion as it will be stored, and each item's error. The indexes and completions are nil if no
-// item changes, and the errors are nil if no item fails.
+// item changes, and the errors are nil if no item fails. failed has the errors so far, or is nil.
 //
 // If no encryption key is available, a worker's completion is stored without its body and
 // metadata, because rejecting it would rerun the event. An operator's completion fails instead,
 // since the operator can retry.
-func (s *Store) sealAll(ctx context.Context, n int, item func(int) (*claim.Key, *claim.Completion, binding)) (send []int, stored []*claim.Completion, out []storage.Found) {
+func (s *Store) sealAll(ctx context.Context, n int, failed []storage.Found, item func(int) (*claim.Key, *claim.Completion, binding),
+) (send []int, stored []*claim.Completion, out []storage.Found) {
+	if out = failed; out != nil {
+		stored = make([]*claim.Completion, n)
+	}
 	for i := range n {
 		key, c, b := item(i)
 		if c == nil || !s.needsRewrite(c) {

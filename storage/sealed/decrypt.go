@@ -2,7 +2,6 @@ package sealed
 
 import (
 	"context"
-	"errors"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
@@ -17,6 +16,9 @@ import (
 // they are nil.
 func (s *Store) decryptFound(ctx context.Context, f *storage.Found, given, stored *claim.Completion) {
 	rec := &f.Record
+	if len(rec.StepResults) > 0 {
+		rec.StepResults = s.openSteps(ctx, rec)
+	}
 	if f.Err != nil || rec.Completion == nil {
 		return
 	}
@@ -55,23 +57,14 @@ func (s *Store) openOrOmit(ctx context.Context, rec *claim.Record, given *claim.
 		return stored
 	}
 	c, err := s.open(ctx, rec)
-	switch {
-	case err == nil:
+	if err == nil {
 		return c
-	case errors.Is(err, ErrShredded):
-		s.count.shredded.Add(1)
-		return standIn(stored, claim.Shredded, given)
-	case errors.Is(err, storage.ErrDamaged):
-		s.count.damaged.Add(1)
-		s.omissions.report(ctx, causeCorrupt, &rec.Key, err)
-	default:
-		s.count.unavailable.Add(1)
-		s.omissions.report(ctx, causeUnavailable, &rec.Key, err)
 	}
+	reason := s.omissionFor(ctx, &rec.Key, err)
 	if c != nil { // only the body is corrupt; decrypting Sum authenticated the other fields
-		return c.Without(claim.Unreadable)
+		return c.Without(reason)
 	}
-	return standIn(stored, claim.Unreadable, given)
+	return standIn(stored, reason, given)
 }
 
 // shreddedPlaintext reports whether a shred covers a completion that was stored unencrypted. No key

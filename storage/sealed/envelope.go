@@ -77,7 +77,8 @@ func parseEnvelope(b []byte) (envelope, error) {
 type binding struct {
 	attempt claim.AttemptID
 	fence   claim.Fence
-	byFence bool // bind to the fence instead of the attempt ID
+	byFence bool   // bind to the fence instead of the attempt ID
+	step    string // if set, bind to this step instead, whose result outlasts its grant
 }
 
 // isOperator reports whether an operator, rather than a worker, writes the result. Only an
@@ -109,10 +110,13 @@ func newRecordCipher(dk DataKey, key *claim.Key, b binding) (*recordCipher, erro
 	identity = binary.BigEndian.AppendUint64(identity, uint64(key.Tenant)) //nolint:gosec // only the bit pattern matters
 	identity = codec.AppendBytes(identity, key.Consumer)
 	identity = codec.AppendBytes(identity, key.EventID)
-	if b.byFence {
+	switch {
+	case b.step != "":
+		identity = codec.AppendBytes(append(identity, 's'), b.step)
+	case b.byFence:
 		identity = append(identity, 'f')
 		identity = binary.BigEndian.AppendUint64(identity, uint64(b.fence)) //nolint:gosec // only the bit pattern matters
-	} else {
+	default:
 		identity = append(identity, 'a')
 		identity = append(identity, b.attempt[:]...)
 	}

@@ -42,6 +42,8 @@
 // bound to the fencing token instead. The token cannot be used for all results: a request that
 // claims and completes in one step is encrypted before the store assigns its token.
 //
+// The result of a step is encrypted like a body. It is bound to the step's name instead of an attempt.
+//
 // # Missing keys
 //
 // A missing encryption key never turns a completed event into a grant, or into an error that could
@@ -172,7 +174,8 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	return runBatch(ctx, s, ts, batchMethod[claim.Transition]{
-		key: func(t *claim.Transition) *claim.Key { return &t.Key },
+		steps: func(t *claim.Transition) **claim.StepChange { return &t.Steps },
+		key:   func(t *claim.Transition) *claim.Key { return &t.Key },
 		completion: func(t *claim.Transition) (*claim.Completion, binding) {
 			return t.Completion, binding{attempt: t.Attempt}
 		},
@@ -184,7 +187,8 @@ func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 // Replace implements storage.Store.
 func (s *Store) Replace(ctx context.Context, swaps []claim.Swap) ([]storage.Found, error) {
 	return runBatch(ctx, s, swaps, batchMethod[claim.Swap]{
-		key: func(swap *claim.Swap) *claim.Key { return &swap.Key },
+		steps: func(swap *claim.Swap) **claim.StepChange { return &swap.Steps },
+		key:   func(swap *claim.Swap) *claim.Key { return &swap.Key },
 		completion: func(swap *claim.Swap) (*claim.Completion, binding) {
 			if swap.Request != nil && swap.Request.Record != nil {
 				return swap.Request.Record, binding{attempt: swap.Request.Attempt}

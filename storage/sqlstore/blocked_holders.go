@@ -33,10 +33,10 @@ func blockedHolderNote(k *claim.Key, fence claim.Fence) string {
 	return fmt.Sprintf("%s%x", blockedHolderNotes, sum[:16])
 }
 
-// blockedHolders returns the notes for the completions and extensions that a lock blocked.
+// blockedHolders returns the notes for the completions, extensions and saves of steps that a lock blocked.
 func blockedHolders(ts []claim.Transition, found []storage.Found) (notes []string) {
 	for i := range found {
-		if t := &ts[i]; errors.Is(found[i].Err, errLocked) && (t.Kind == claim.Complete || t.Kind == claim.Extend) {
+		if t := &ts[i]; errors.Is(found[i].Err, errLocked) && t.Kind != claim.Release && t.Kind != claim.Abandon {
 			notes = append(notes, blockedHolderNote(&t.Key, t.Fence))
 		}
 	}

@@ -81,10 +81,13 @@ func (s *Store) writeRecords(ctx context.Context, tx pgx.Tx, records []claim.Rec
 	rows := column(k.order, func(i int) *claim.Record { return &records[i] })
 	var cs completionArrays
 	for pos, r := range rows {
-		cs.add(pos, r.Completion)
+		if cs.add(pos, r.Completion); r.Completion == nil {
+			cs.inline[pos] = r.StepResults
+		}
 	}
 	progress := byteas(column(rows, func(r *claim.Record) []byte { return r.Progress }))
-	columns := append(recordColumns(k, rows), cs.outcome, cs.info, cs.inline, progress)
+	steps := byteas(column(rows, func(r *claim.Record) []byte { return r.Steps }))
+	columns := append(recordColumns(k, rows), cs.outcome, cs.info, cs.inline, progress, int2s(column(rows, storedStepState)), steps)
 	switch {
 	case s.dialect == Postgres && stream:
 		_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(binaryRows(len(records), columns)), sqlWriteClaims.postgres)
@@ -162,7 +165,7 @@ func recordColumns(k *keyArrays, rows []*claim.Record) []any {
 		compactTimes(func(r *rec) (v, usual claim.Time) { return r.HoldUntil, r.ClaimedAt.Add(r.Policy.HoldMax) }),
 		times(func(r *rec) claim.Time { return r.ExpiresAt }),
 		times(func(r *rec) claim.Time { return optionalTime(r.EndedAt) }),
-		bools(column(rows, func(r *rec) bool { return r.Policy.Hold })),
+		bools(column(rows, (*rec).Held)),
 		numbers(func(r *rec) int64 { return attemptsMax(&r.Policy) }),
 		compactDurations(func(p *claim.Policy) (v, usual time.Duration) { return p.Window, usualWindow }),
 		compactDurations(func(p *claim.Policy) (v, usual time.Duration) { return p.Retention, 2 * p.Window }),

@@ -81,8 +81,8 @@ func (s *Store) getOrRefuse(ctx context.Context, reqs []claim.Request, refusal e
 	return found, err
 }
 
-// transitionOrOmitResults is transition, except that it stores completions without their bodies if
-// the disk is full. They may then fit in existing pages, and an event that is completed does not run again.
+// transitionOrOmitResults is transition, except that it stores completions and steps without their results if
+// the disk is full. They may then fit in existing pages, and what has finished does not run again.
 func (s *Store) transitionOrOmitResults(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := s.transition(ctx, ts)
 	if errors.Is(err, storage.ErrFull) {
@@ -96,11 +96,15 @@ func (s *Store) transitionOrOmitResults(ctx context.Context, ts []claim.Transiti
 	var again []claim.Transition
 	var indexes []int
 	for i := range found {
-		if found[i].Err == nil || ts[i].Kind != claim.Complete || !errors.Is(found[i].Err, storage.ErrFull) {
-			continue
-		}
 		t := ts[i]
-		if len(t.Completion.Body) > 0 {
+		switch {
+		case !errors.Is(found[i].Err, storage.ErrFull):
+			continue
+		case t.Kind == claim.SaveSteps:
+			t.Steps = t.Steps.WithoutResults(claim.StoreFull)
+		case t.Kind != claim.Complete:
+			continue
+		case len(t.Completion.Body) > 0:
 			t.Completion = t.Completion.Without(claim.StoreFull)
 		}
 		again, indexes = append(again, t), append(indexes, i)

@@ -261,6 +261,7 @@ func (l *listing) readRecord(r row) error {
 	if r.record(&rec); rec.Completion != nil {
 		rec.Completion.Body = nil // it was read only for its checksum
 	}
+	rec.StepResults = nil
 	l.records = append(l.records, rec)
 	return r.end()
 }

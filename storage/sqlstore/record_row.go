@@ -45,6 +45,7 @@ func (r *row) record(rec *claim.Record) (outOfLine int64) {
 	r.grant(rec)
 	outcome, info, body := claim.Outcome(r.int2()), r.value(), r.value()
 	if rec.State != claim.Completed {
+		rec.StepResults = codec.Clone(body)
 		return 0
 	}
 	c := &claim.Completion{Outcome: outcome, Body: codec.Clone(body)}
@@ -73,6 +74,8 @@ func (r *row) grant(rec *claim.Record) {
 	p.Retention, p.HoldMax = orUsual(r, r.interval, 2*p.Window), orUsual(r, r.interval, usualHoldMax)
 	p.ResultBytesMax = int32(orUsual(r, r.int8, usualResultBytesMax))
 	rec.History, rec.Progress = r.bytes(), r.bytes()
+	setStepState(rec, r.int2())
+	rec.Steps = r.bytes()
 	if rec.HoldUntil == claim.Never {
 		rec.HoldUntil = rec.ClaimedAt.Add(p.HoldMax)
 	}

@@ -106,6 +106,7 @@ type swapArrays struct {
 	window, retain []time.Duration
 	tenant         []int64
 	requests       []*claim.Request
+	steps          stepArrays
 }
 
 func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals []error) updateGroup {
@@ -124,6 +125,11 @@ func swapGroup(kind claim.SwapKind, k *keyArrays, swaps []claim.Swap, refusals [
 		a.progress, a.release = append(a.progress, sw.Progress), append(a.release, sw.Release)
 		a.window, a.retain = append(a.window, sw.Window), append(a.retain, sw.Retention)
 		g.completions.add(p, swapCompletion(sw))
+		var plan claim.StepPlan
+		if sw.Steps != nil {
+			plan = sw.Steps.Plan()
+		}
+		a.steps.add(plan)
 		if sw.Request != nil {
 			a.attempt, a.lease = append(a.attempt, sw.Request.Attempt), append(a.lease, sw.Request.Lease)
 			a.recoverFence = append(a.recoverFence, int64(sw.Request.Recover))
@@ -183,5 +189,8 @@ func (a *swapArrays) setStatement(kind claim.SwapKind, g *updateGroup) {
 	}
 	if kind.SetsProgress() {
 		g.args = append(g.args, a.progress)
+	}
+	if kind == claim.TakeOver || kind == claim.ResolveRetry {
+		g.args = append(g.args, a.steps.args()...)
 	}
 }

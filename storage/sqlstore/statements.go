@@ -40,6 +40,7 @@ var (
 	sqlResolveComplete = statement("resolve_complete")
 	sqlResolveRetry    = statement("resolve_retry")
 	sqlSaveProgress    = statement("save_progress")
+	sqlSaveSteps       = statement("save_steps")
 	sqlForget          = statement("forget")
 	sqlRedate          = statement("redate")
 	sqlSlide           = statement("slide")

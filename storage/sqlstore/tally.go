@@ -92,6 +92,7 @@ func (r *row) tallied(rec *claim.Record) int64 {
 	}
 	inline := r.int8()
 	rec.Progress = r.bytes()
+	setStepState(rec, r.int2())
 	return codec.RecordBytes(rec, outOfLine+inline)
 }
 

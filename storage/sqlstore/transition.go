@@ -8,9 +8,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// Transition implements storage.Store: it completes, extends, releases or abandons claims. Each kind
-// of transition takes one round trip, and the kinds run concurrently. A completion that updates no
-// row needs another round trip.
+// Transition implements storage.Store: it completes, extends, releases or abandons claims, or saves their
+// steps. Each kind of transition takes one round trip, and the kinds run concurrently. A completion or
+// a save that updates no row needs another round trip.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := runBatch(ctx, s, ts, func(t *claim.Transition) *claim.Key { return &t.Key }, s.transitionOrOmitResults)
 	s.noteBlockedHolders(ctx, blockedHolders(ts, found))
@@ -29,6 +29,7 @@ func (s *Store) transition(ctx context.Context, ts []claim.Transition) ([]storag
 	for _, kind := range []claim.TransitionKind{claim.Complete, claim.Extend, claim.Release, claim.Abandon} {
 		groups = append(groups, transitionGroup(kind, k, ts))
 	}
+	groups = append(groups, saveStepsGroup(k, ts))
 	outcomeKnown := func(i int) bool { return transitionOutcomeKnown(&ts[i], &results.items[i].Record) }
 	if err := s.updateAll(ctx, k, results, groups, outcomeKnown); err != nil {
 		return nil, err
@@ -55,6 +56,8 @@ func transitionOutcomeKnown(t *claim.Transition, rec *claim.Record) bool {
 		return rec.State == claim.Completed
 	case claim.Release:
 		return rec.State == claim.Released
+	case claim.SaveSteps: // the steps show whether it has applied, until the event is finished
+		return rec.State != claim.Completed && rec.State != claim.Forgotten
 	case claim.Extend, claim.Abandon:
 	}
 	return false
@@ -86,6 +89,7 @@ func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transit
 	switch kind {
 	case claim.Complete:
 		g.sql, g.args = sqlComplete, append(g.args, g.completions.args()...)
+		g.returnsRecords = true
 		g.completion = func(i int) *claim.Completion { return ts[i].Completion }
 		g.phase = g.completions.unlessLarge(phaseComplete)
 	case claim.Extend:
@@ -94,6 +98,7 @@ func transitionGroup(kind claim.TransitionKind, k *keyArrays, ts []claim.Transit
 		g.sql = sqlRelease
 	case claim.Abandon:
 		g.sql, g.args = sqlAbandon, []any{attempts}
+	case claim.SaveSteps: // see saveStepsGroup
 	}
 	return g
 }

@@ -26,6 +26,8 @@ type updateGroup struct {
 	// dropsBodies is set if the update may discard results. Large result bodies are in a separate
 	// table, and must then be deleted too.
 	dropsBodies bool
+	// returnsRecords is set if the statement returns the records that it changes, without their results.
+	returnsRecords bool
 	// completion returns an item's completion. It is set only for sqlComplete.
 	completion func(item int) *claim.Completion
 }
@@ -53,7 +55,7 @@ func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResul
 }
 
 // update runs one group's UPDATE and, in the same round trip, a SELECT of its records. For
-// completions, the UPDATE itself returns the changed records, and a second round trip reads those
+// completions and saves of steps, the UPDATE itself returns the changed records, and a second round trip reads those
 // whose guard failed.
 //
 // The transaction is retried even if the previous try may have committed (txn.ambiguous). If it did
@@ -68,15 +70,15 @@ func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults,
 		for _, p := range g.positions {
 			results.set(k.order[p], storage.Found{})
 		}
-		if g.completion != nil {
-			return append([]query{s.completeQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds)...)
+		if g.returnsRecords {
+			return append([]query{s.returningQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds)...)
 		}
 		return g.basis.guard(s.dialect, append(g.queries(k, groupKeys, t.bounds, results), s.getQuery(groupKeys, t.bounds, results)))
 	})
 	if err != nil {
 		return err
 	}
-	if g.completion != nil {
+	if g.returnsRecords {
 		s.readUnapplied(ctx, k, results, g.positions)
 	}
 	for _, p := range g.positions {
@@ -87,21 +89,22 @@ func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults,
 	return nil
 }
 
-func (s *Store) completeQuery(k *keyArrays, b storetime.Bounds, results *batchResults, g *updateGroup) query {
+func (s *Store) returningQuery(k *keyArrays, b storetime.Bounds, results *batchResults, g *updateGroup) query {
 	read := s.newRecordReader(k, b, results)
-	q := query{sql: sqlComplete, args: slices.Concat(clockArgs(b), k.args(), g.args), row: func(r row) error {
+	q := query{sql: g.sql, args: slices.Concat(clockArgs(b), k.args(), g.args), row: func(r row) error {
 		i, err := k.item(r.int2())
 		if err != nil {
 			return err
 		}
 		it := &results.items[i]
 		it.Applied, it.Now = true, read.asOf(r.time())
-		r.grant(&it.Record)
-		it.Record.Completion = g.completion(i)
+		if r.grant(&it.Record); g.completion != nil {
+			it.Record.Completion = g.completion(i)
+		}
 		it.Now = read.timeOf(&it.Record)
 		return r.end()
 	}}
-	if len(g.positions) == 1 && s.dialect == Postgres {
+	if len(g.positions) == 1 && g.completion != nil && s.dialect == Postgres {
 		q.sql, q.args = sqlCompleteOne, scalars(q.args)
 	}
 	return q

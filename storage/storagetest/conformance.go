@@ -53,7 +53,7 @@ type testCase struct {
 
 func allCases() []testCase {
 	return slices.Concat(
-		insertCases, keyCases, raceCases, getCases, transitionCases, replaceCases, descriptionCases, progressCases,
+		insertCases, keyCases, raceCases, getCases, transitionCases, replaceCases, descriptionCases, progressCases, stepCases,
 		slideCases, retainCases, reconcileCases, sweepCases, sweepRaceCases, lapseCases, listCases, scanCases, tallyCases, purgeCases, encodingCases, lifecycleCases,
 	)
 }

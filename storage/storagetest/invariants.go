@@ -68,7 +68,7 @@ func (k *keyHistory) check(ev *Event) error {
 	if !SameRecord(ev.Before, *after) && after.ExpiresAt < max(ev.Now, after.LeaseUntil).Add(after.Policy.Window) {
 		return fmt.Errorf("written, but expires within a window, at %v", after.ExpiresAt.Std())
 	}
-	if len(after.Progress) > 0 && (after.State == claim.Completed || after.State == claim.Forgotten) {
+	if (len(after.Progress) > 0 || len(after.StepResults) > 0 || after.StepState != claim.NoSteps) && (after.State == claim.Completed || after.State == claim.Forgotten) {
 		return fmt.Errorf("%s, but it has progress", after.State)
 	}
 	switch {
@@ -216,6 +216,7 @@ func (k *keyHistory) checkTransition(ev *Event) error {
 		k.until = ev.Now.Add(ev.Reply.Lease)
 	case claim.Release, claim.Abandon:
 		k.until = 0
+	case claim.SaveSteps:
 	}
 	return nil
 }

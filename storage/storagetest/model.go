@@ -87,7 +87,9 @@ func (m *Model) Transition(ctx context.Context, ts []claim.Transition) ([]storag
 			if !changed {
 				return cur, false
 			}
-			m.mu.records[t.Key] = next
+			if m.mu.records[t.Key] = next; t.Kind == claim.SaveSteps {
+				next.StepResults = nil
+			}
 			return next, true
 		})
 }
@@ -252,6 +254,7 @@ func WithoutBody(rec claim.Record) claim.Record {
 		c.Body = nil
 		rec.Completion = &c
 	}
+	rec.StepResults = nil
 	return rec
 }
 

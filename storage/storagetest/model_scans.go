@@ -128,7 +128,7 @@ func (m *Model) Lapsed(ctx context.Context, step storage.LapseStep) (storage.Lap
 		}
 		passed := len(step.Cursor) > 0 && compareLapses(rec, after) <= 0
 		if rec.Overdue(now) && shardOf(key) == step.Shard && rec.LeaseUntil >= step.After && !passed {
-			due = append(due, rec)
+			due = append(due, WithoutBody(rec))
 		}
 	}
 	slices.SortFunc(due, compareLapses)

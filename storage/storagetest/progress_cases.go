@@ -68,28 +68,17 @@ func savesKeepIndexes(e *env) {
 	hold(&releases)
 	found := e.replace(saveOf(e.granted(keeps), e.now(), false), saveOf(e.granted(releases), e.now(), true))
 	kept, released := e.mustApply(found), found[1].Record
-	wantOnly := func(what string, got []claim.Record, err error, want claim.Record) {
-		if err != nil || !slices.EqualFunc(got, []claim.Record{want}, SameRecord) {
-			e.Fatalf("%s: %+v, error %v; want only %s", what, got, err, show(want))
-		}
-	}
 	wantListed := func(state claim.State, want claim.Record) {
 		page, err := e.store.List(e.Context(), storage.List{Tenant: testTenant, States: []claim.State{state}, Limit: 10})
-		wantOnly("list of "+state.String(), page.Records, err, want)
+		if err != nil || !slices.EqualFunc(page.Records, []claim.Record{want}, SameRecord) {
+			e.Fatalf("list of %s: %+v, error %v; want only %s", state, page.Records, err, show(want))
+		}
 	}
 	wantListed(claim.InProgress, kept)
 	wantListed(claim.Released, released)
 	e.goTo(kept.LeaseUntil)
 	wantListed(claim.InDoubt, kept)
-	var overdue []claim.Record
-	for shard := range e.shards() {
-		page, err := e.store.Lapsed(e.Context(), storage.LapseStep{Shard: shard, Limit: storage.LapseLimitMax})
-		if err != nil {
-			e.Fatalf("Lapsed: %v", err)
-		}
-		overdue = append(overdue, page.Records...)
-	}
-	wantOnly("expired leases", overdue, nil, kept)
+	e.wantMonitored(kept)
 }
 
 // claimGated checks the decision on the n-th attempt's claim, and returns it with the stored record.

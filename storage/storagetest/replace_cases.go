@@ -172,7 +172,7 @@ func replaceMatrix(e *env) {
 	for _, state := range []claim.State{claim.InProgress, claim.Released, claim.InDoubt, claim.Completed, claim.Forgotten} {
 		ops = append(ops, func(rec claim.Record, _ claim.Time) claim.Swap { return resolveExpecting(state, rec) })
 	}
-	matrix(e, ops, e.replace,
+	matrix(e, append(ops, stepSwaps()...), e.replace,
 		func(s *claim.Swap, cur *claim.Record, now claim.Time) (claim.Record, bool) {
 			return s.Apply(cur, now, 0)
 		})

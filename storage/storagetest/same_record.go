@@ -15,7 +15,8 @@ func SameRecord(a, b claim.Record) bool {
 		a.ClaimedAt == b.ClaimedAt && a.GrantedAt == b.GrantedAt && a.LeaseUntil == b.LeaseUntil &&
 		a.HoldUntil == b.HoldUntil && a.ExpiresAt == b.ExpiresAt && a.EndedAt == b.EndedAt && a.GraceUntil == b.GraceUntil && a.Policy == b.Policy &&
 		slices.EqualFunc(a.Digests, b.Digests, sameDigest) && sameCompletion(a.Completion, b.Completion) &&
-		bytes.Equal(a.History, b.History) && bytes.Equal(a.Progress, b.Progress)
+		bytes.Equal(a.History, b.History) && bytes.Equal(a.Progress, b.Progress) &&
+		a.StepState == b.StepState && bytes.Equal(a.Steps, b.Steps) && bytes.Equal(a.StepResults, b.StepResults)
 }
 
 func sameDigest(a, b claim.Digest) bool { return a.Scheme == b.Scheme && bytes.Equal(a.Value, b.Value) }

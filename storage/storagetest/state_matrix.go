@@ -29,7 +29,7 @@ type step func(e *env, recs []claim.Record) []claim.Record
 
 // A "lapsing" lease has expired when statesOf returns. Under "hold", or "capped" at one attempt, that
 // puts the event in doubt. A "begun-anew" record was claimed again after an operator forgot it.
-// A "failed" record has progress.
+// A "failed" record has progress, a "step" record a finished step, and an "open" record an open one.
 var stateSpecs = []stateSpec{
 	{name: "live"},
 	{name: "live-hold", claim: hold},
@@ -47,6 +47,16 @@ var stateSpecs = []stateSpec{
 	{name: "live-failed", beforeExpiry: []step{saveAll(false)}},
 	{name: "released-failed", beforeExpiry: []step{saveAll(true)}},
 	{name: "in-doubt-failed", claim: func(r *claim.Request) { short(r); hold(r) }, afterExpiry: []step{saveAll(false), swapAll(claim.PutInDoubt)}},
+	{name: "live-step", beforeExpiry: []step{reportAll(finishedStep)}},
+	{name: "released-step", beforeExpiry: []step{reportAll(finishedStep), releaseAll}},
+	{name: "live-open", beforeExpiry: []step{reportAll(finishedStep, startedStep)}},
+	{name: "lapsing-open-hold", claim: func(r *claim.Request) { short(r); hold(r) }, beforeExpiry: []step{reportAll(startedStep)}},
+	{name: "in-doubt-open", claim: short, beforeExpiry: []step{reportAll(startedStep)}, afterExpiry: []step{swapAll(claim.PutInDoubt)}},
+	{
+		name: "in-doubt-open-capped", claim: func(r *claim.Request) { short(r); capped(r) },
+		beforeExpiry: []step{reportAll(startedStep)}, afterExpiry: []step{swapAll(claim.PutInDoubt)},
+	},
+	{name: "completed-open", beforeExpiry: []step{reportAll(finishedStep, startedStep), completeAll}},
 	{name: "completed", beforeExpiry: []step{completeAll}},
 	{name: "completed-late", claim: short, afterExpiry: []step{completeAll}},
 	{name: "forgotten", beforeExpiry: []step{completeAll, swapAll(claim.Forget)}},
@@ -211,7 +221,11 @@ func runCells[O any](e *env, cells []*cell[O], send func(...O) []storage.Found,
 		} else if want.Fence > c.rec.Fence && found[i].Record.Fence > want.Fence {
 			want.Fence = found[i].Record.Fence // a store may issue a larger fencing token
 		}
-		if found[i].Applied != applied || !SameRecord(found[i].Record, want) || !SameRecord(stored[i].Record, want) {
+		answer := want
+		if t, ok := any(c.op).(claim.Transition); ok && applied && t.Kind == claim.SaveSteps {
+			answer.StepResults = nil
+		}
+		if found[i].Applied != applied || !SameRecord(found[i].Record, answer) || !SameRecord(stored[i].Record, want) {
 			e.Fatalf("%s, %+v, lease %+v, expiry %+v from now\napplied %t, want %t\nanswer %s\nstored %s\nwant   %s",
 				c.rec.Key.EventID, c.op, c.rec.LeaseUntil.Sub(c.at), c.rec.ExpiresAt.Sub(c.at),
 				found[i].Applied, applied, show(found[i].Record), show(stored[i].Record), show(want))

@@ -167,7 +167,7 @@ func transitionMatrix(e *env) {
 			})
 		}
 	}
-	matrix(e, ops, e.transition,
+	matrix(e, append(ops, stepSaves()...), e.transition,
 		func(t *claim.Transition, cur *claim.Record, now claim.Time) (claim.Record, bool) {
 			next, changed, _ := t.Apply(cur, now)
 			return next, changed

@@ -44,9 +44,10 @@ func (a *attempt) noteDeferral(found *progress.Progress) {
 }
 
 // noteFailure follows a failed run under a gated grant. The report keeps the record's schedule, unless a Save replaces it.
-func (a *attempt) noteFailure(ctx context.Context, store progressStore, g *warifu.Grant, found *progress.Progress, noEffect bool) {
+func (a *attempt) noteFailure(ctx context.Context, store progressStore, g *warifu.Grant, found *progress.Progress, failure progress.Failure) {
 	a.update(func() { a.gated, a.found, a.found.Attempt = true, *found, g.Attempt })
-	report := &failureReport{store, *g, progress.Failure{Note: found.Note, Release: noEffect}}
+	failure.Note = found.Note
+	report := &failureReport{store, *g, failure}
 	if other := a.swapReport(report); other != nil { // a wrapping handler has made several claims, or a late one
 		_ = other.send(ctx, store)
 	}
@@ -100,7 +101,7 @@ func (r *failureReport) setSchedule(s *delivery.Schedule) {
 }
 
 // encode returns the text to append to HeaderIdentity. sdk/vectors/README.md defines it.
-func (r *failureReport) encode() string {
+func (r *failureReport) encode(withResults bool) string {
 	if r == nil {
 		return ""
 	}
@@ -109,7 +110,7 @@ func (r *failureReport) encode() string {
 		effect = "NONE"
 	}
 	event := url.QueryEscape(r.grant.Consumer + " " + r.grant.EventID)
-	return fmt.Sprintf("&failed=%s.%d.%s&failed-of=%s", r.grant.AttemptID, r.grant.Fence, effect, event)
+	return fmt.Sprintf("&failed=%s.%d.%s&failed-of=%s", r.grant.AttemptID, r.grant.Fence, effect, event) + encodeSteps(r.failure.Steps, withResults)
 }
 
 // decodeReport returns nil unless the header has a valid report. Its schedule is that of the same header.
@@ -123,7 +124,7 @@ func decodeReport(header string, s *delivery.Schedule) *failureReport {
 		return nil
 	}
 	r.grant.Consumer, r.grant.EventID, _ = strings.Cut(fields.Get("failed-of"), " ")
-	r.failure.Release = effect == "NONE"
+	r.failure.Release, r.failure.Steps = effect == "NONE", decodeSteps(fields)
 	r.setSchedule(s)
 	return r
 }

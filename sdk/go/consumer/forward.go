@@ -118,7 +118,7 @@ func (j *job) allCopyHeaders() map[string]string {
 	case c.Due != 0:
 		headers[HeaderRetryAt] = strconv.FormatInt(int64(c.Due), 10)
 		completion := cmp.Or(j.finished, j.carried).encode(c.Headers == delivery.AllHeaders)
-		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + completion + j.unreported.encode()
+		headers[HeaderIdentity] += j.state.Schedule.Encode() + j.lineage.encodeNext() + completion + j.unreported.encode(c.Headers == delivery.AllHeaders)
 		headers[HeaderIdentity] += dueField + headers[HeaderRetryAt]
 	case errors.Is(cause, errIdentityLost):
 		headers[HeaderIdentity] = lostIdentity

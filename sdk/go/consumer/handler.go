@@ -58,15 +58,11 @@ func Unavailable(err error) error {
 	if err == nil {
 		return nil
 	}
-	return warifu.Retryable(unavailableError{err})
+	return warifu.Retryable(marks.UnavailableError{Err: err})
 }
 
-type unavailableError struct{ error }
-
-func (e unavailableError) Unwrap() error { return e.error }
-
 func isUnavailable(err error) bool {
-	return marks.Has[unavailableError](err)
+	return marks.Has[marks.UnavailableError](err)
 }
 
 // Service returns a handler that deduplicates with [warifu.Client.Do]. fn follows the rules
@@ -133,9 +129,12 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	case gate.Deferred:
 		a.noteDeferral(&gate.Found)
 	case failed && !run.grant.Unprotected:
-		a.noteFailure(ctx, h, &run.grant, &gate.Found, warifu.IsRetryable(err))
+		failure := progress.Failure{Release: warifu.IsRetryable(err), Steps: clientHooks.UnconfirmedSteps(h.client, &run.grant)}
+		a.noteFailure(ctx, h, &run.grant, &gate.Found, failure)
 	}
 	switch {
+	case failed && leftStepOpen(err):
+		return Attempt{Err: err} // only a lookup or an operator can go on, so the run does not count
 	case isUnavailable(a.lookupErr):
 		return Attempt{Err: a.lookupErr, Failed: true}
 	case failed && errors.Is(run.cancelled, marks.ErrHoldMax):
@@ -145,6 +144,11 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 		return Attempt{Err: run.cancelled}
 	}
 	return Attempt{Result: result, Err: err, Failed: failed}
+}
+
+func leftStepOpen(err error) bool {
+	call, ok := marks.Find[*warifu.Error](err)
+	return ok && call.Reason == marks.ReasonStepOpen
 }
 
 func (h *serviceHandler) do(ctx context.Context, a *attempt, e *warifu.Event, m *Message, gate *progress.Claim, run *grantedRun) (warifu.Result, error) {

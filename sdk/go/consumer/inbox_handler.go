@@ -125,7 +125,7 @@ func (h *inboxHandler[T]) confirmDeferral(ctx context.Context, a *attempt, e *wa
 
 func (h *inboxHandler[T]) noteFailure(ctx context.Context, a *attempt, e *warifu.Event, found *progress.Progress) {
 	g := warifu.Grant{Consumer: e.Consumer, EventID: e.ID, AttemptID: noAttemptID, Fence: int64(found.Attempt), Attempt: found.Attempt}
-	a.noteFailure(ctx, h, &g, found, true)
+	a.noteFailure(ctx, h, &g, found, progress.Failure{Release: true})
 }
 
 func (h *inboxHandler[T]) save(ctx context.Context, g *warifu.Grant, f *progress.Failure) error {

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
+	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
 
 func readVectors(t *testing.T, name string, v any) {
@@ -54,6 +56,12 @@ func TestReportHeadersMatchTheSharedVectors(t *testing.T) {
 			EventID          string `json:"event_id"`
 			Fence            int64  `json:",string"`
 			NoEffect         bool   `json:"no_effect"`
+			WithoutResults   string `json:"without_results"`
+			Steps            []struct {
+				Name, Status, Result string
+				Number               uint32
+				Omitted              bool
+			}
 		}
 		Invalid     []string
 		DeadLetters []struct {
@@ -67,9 +75,20 @@ func TestReportHeadersMatchTheSharedVectors(t *testing.T) {
 	schedule := &delivery.Schedule{Next: time.Now(), OnRecord: true}
 	for _, want := range v.Valid {
 		r := decodeReport("id=a"+want.Header, schedule)
-		if r == nil || r.encode() != want.Header || r.grant.AttemptID != want.AttemptID || r.grant.Fence != want.Fence ||
+		if r == nil || r.encode(true) != want.Header || r.grant.AttemptID != want.AttemptID || r.grant.Fence != want.Fence ||
 			r.grant.Consumer != want.Consumer || r.grant.EventID != want.EventID || r.failure.Release != want.NoEffect || r.failure.Note != schedule.Encode() {
 			t.Errorf("%s: decoded %+v, want %+v with the schedule, and the same header when encoded", want.Header, r, want)
+			continue
+		}
+		if got := r.encode(false); got != cmp.Or(want.WithoutResults, want.Header) || len(r.failure.Steps) != len(want.Steps) {
+			t.Fatalf("%s: decoded the steps %+v, and encoded them without results as %s", want.Header, r.failure.Steps, got)
+		}
+		statuses := map[string]progress.StepStatus{"FINISHED": progress.Finished, "NO_EFFECT": progress.NoEffect}
+		for i, s := range want.Steps {
+			if got := r.failure.Steps[i]; got.Name != s.Name || got.Status != statuses[s.Status] || got.Number != s.Number ||
+				string(got.Result) != s.Result || (got.Omitted != 0) != s.Omitted {
+				t.Errorf("%s: decoded %+v, want %+v", want.Header, got, s)
+			}
 		}
 	}
 	for _, header := range v.Invalid {

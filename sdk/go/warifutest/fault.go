@@ -15,7 +15,7 @@ const (
 	CallClaim Call = iota + 1 // includes Record
 	CallComplete
 	CallExtend  // includes lease renewals by Do
-	CallRelease // includes the consumer loop's reports of failures
+	CallRelease // includes saves of steps, and the consumer loop's reports of failures
 	CallLookup
 	CallPolicy    // sent in the background
 	CallReconcile // sent in the background; also carries abandoned attempts

@@ -92,7 +92,7 @@ func (s *Server) open() (*process, error) {
 		return nil, errors.Join(err, p.store.Close())
 	}
 	p.server, err = server.New(server.Config{
-		Store: storagetest.NewFaulty(p.store, s.storeFault), Directory: s.dir, Clock: s.Clock.Now, Journal: p.journal,
+		Store: storagetest.NewFaulty(crashingStore{p.store, &s.crashes}, s.storeFault), Directory: s.dir, Clock: s.Clock.Now, Journal: p.journal,
 		Platform: &server.Platform{
 			Registry: p.store.Registry(), Refresh: func(context.Context) error { return nil }, Owner: "warifutest", Pause: backoff.Sleep, Reserved: tenantID,
 		},

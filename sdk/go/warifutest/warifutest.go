@@ -65,6 +65,7 @@ type Server struct {
 	outages    atomic.Int32
 	denied     atomic.Int64 // store calls that failed during outages
 
+	crashes   stepCrashes
 	operator  operator
 	restartMu sync.Mutex // serializes Restart and Crash
 	running   atomic.Pointer[process]

@@ -109,6 +109,7 @@ func (b *claimBatch) respond(i int, r *claim.Request, a *arbiter.Answered) *faul
 	if a.Completion != nil {
 		a.Completion = b.budget.fit(a.Completion)
 	}
+	b.budget.fitSteps(a.Steps)
 	item := &b.slab[i]
 	item.reply.Fill(b.items[i], r, &a.Answer, &b.times, b.storedResult)
 	item.claim.Claim = &item.reply.Response
@@ -144,4 +145,14 @@ func (b *bodyBudget) fit(c *claim.Completion) *claim.Completion {
 	}
 	b.left -= len(c.Body)
 	return c
+}
+
+func (b *bodyBudget) fitSteps(steps []claim.StepRecord) {
+	for i := range steps {
+		if s := &steps[i]; len(s.Result) > b.left {
+			s.Result, s.Omitted = nil, claim.BatchBudget
+		} else {
+			b.left -= len(s.Result)
+		}
+	}
 }

@@ -34,6 +34,9 @@ func (s *Service) Save(ctx context.Context, m *warifuv1.SaveRequest) (*warifuv1.
 			results[i] = &warifuv1.SaveResult{Result: &warifuv1.SaveResult_Error{Error: f.Item(call.RequestID)}}
 		},
 		respond: func(i int, save *arbiter.Save, r *arbiter.Replied) *fault.Fault {
+			if r.Status == claim.TooManySteps {
+				return wire.TooManySteps("steps")
+			}
 			s.cfg.Metrics.Save(save, r)
 			if r.Err != nil {
 				return apierr.ForWrite(r.Err)

@@ -40,7 +40,7 @@ const (
 var schemas = schemasOf(
 	&warifuv1.ClaimRequest{}, &warifuv1.ClaimResponse{}, &warifuv1.BatchClaimRequest{}, &warifuv1.BatchClaimResponse{},
 	&warifuv1.CompleteRequest{}, &warifuv1.CompleteResponse{}, &warifuv1.BatchCompleteRequest{}, &warifuv1.BatchCompleteResponse{},
-	&warifuv1.ExtendRequest{}, &warifuv1.ExtendResponse{}, &warifuv1.SaveRequest{}, &warifuv1.ReconcileRequest{},
+	&warifuv1.ExtendRequest{}, &warifuv1.ExtendResponse{}, &warifuv1.SaveRequest{}, &warifuv1.SaveResponse{}, &warifuv1.ReconcileRequest{},
 )
 
 func schemasOf(messages ...proto.Message) map[reflect.Type]*schema {

@@ -17,6 +17,7 @@ const (
 	limitRepeatedScheme = "unique within the claim"
 	limitDigestRequired = "set, because this consumer requires a digest"
 	limitRecoverFence   = "the fencing token of the attempt in doubt"
+	limitRecoveredSteps = "set only with recover_fence, and without record"
 	limitEventTime      = "a valid time after 1970-01-01T00:00:00Z"
 	limitTimeRequired   = "set, because this consumer requires an event time"
 )
@@ -42,6 +43,14 @@ func (v *Validator) checkClaim(m *warifuv1.ClaimRequest, r *claim.Request, diges
 	r.Description = claim.Description{Operation: m.GetHistoryOperation(), Reference: m.GetHistoryReference()} // repaired when it is stored
 	if r.Recover = claim.Fence(m.GetRecoverFence()); r.Recover < 0 {
 		return 0, fault.Invalid("recover_fence", limitRecoverFence)
+	}
+	if steps := m.GetRecoveredSteps(); len(steps) > 0 {
+		if r.Recover == 0 || m.GetRecord() != nil {
+			return 0, fault.Invalid("recovered_steps", limitRecoveredSteps)
+		}
+		if r.Lookups, f = v.stepChange(steps, claim.ByLookup, "recovered_steps"); f != nil {
+			return 0, f
+		}
 	}
 	r.Observed, r.HasAlternative = m.GetObserved(), m.GetHasAlternative()
 	r.Gate = v.gate(m.GetGate())

@@ -15,7 +15,7 @@ import (
 
 const (
 	dueInMax     = 400 * 24 * time.Hour
-	limitFailure = "set"
+	limitFailure = "set if steps is empty, and only then"
 )
 
 var (
@@ -42,14 +42,19 @@ func (v *Validator) gate(m *warifuv1.Gate) *claim.Gate {
 }
 
 // Save validates a save and writes it to s.
-func (v *Validator) Save(m *warifuv1.SaveItem, s *arbiter.Save) *fault.Fault {
+func (v *Validator) Save(m *warifuv1.SaveItem, s *arbiter.Save) (f *fault.Fault) {
 	var owner claim.Transition
 	if f := v.Owner(&owner, m.GetConsumer(), m.GetEventId(), m.GetAttemptId(), m.GetFence()); f != nil {
 		return f
 	}
+	s.Key, s.Attempt, s.Fence, s.Basis = owner.Key, owner.Attempt, owner.Fence, owner.Basis
 	failure := m.GetFailure()
-	if failure == nil {
+	if (failure == nil) == (len(m.GetSteps()) == 0) {
 		return fault.Invalid("failure", limitFailure)
+	}
+	if failure == nil {
+		s.Steps, f = v.stepChange(m.GetSteps(), claim.ByWorker, "steps")
+		return f
 	}
 	if len(failure.GetNote()) > claim.NoteBytesMax {
 		return fault.Invalid("failure.note", limitNote)
@@ -60,7 +65,6 @@ func (v *Validator) Save(m *warifuv1.SaveItem, s *arbiter.Save) *fault.Fault {
 			return fault.Invalid("failure.due_in", limitDueIn)
 		}
 	}
-	s.Key, s.Attempt, s.Fence, s.Basis = owner.Key, owner.Attempt, owner.Fence, owner.Basis
 	s.GiveUp, s.Note, s.Release = failure.GetGiveUp(), failure.GetNote(), failure.GetRelease()
 	return nil
 }

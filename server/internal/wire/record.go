@@ -40,6 +40,11 @@ func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 		out.Progress = progressOf(&standing)
 	}
 	out.Failed = state == claim.InProgress && rec.Failed()
+	if len(rec.StepResults) > 0 {
+		out.Steps = stepsOf(rec.StepsWithResults())
+	} else { // they are finished with, or were not loaded
+		out.Steps = stepsOf(claim.DecodeSteps(rec.Steps))
+	}
 	if rec.Completion != nil {
 		out.Result = (&StoredReply{}).Fill(rec.Completion, rec.EndedAt)
 	}
@@ -47,9 +52,12 @@ func RecordMessage(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 }
 
 // RecordWithoutResult is like RecordMessage, but strips the stored result down to its outcome and
-// completion time.
+// completion time, and leaves out the results of steps.
 func RecordWithoutResult(rec *claim.Record, now claim.Time) *warifuv1.ClaimRecord {
 	out := RecordMessage(rec, now)
+	for _, step := range out.GetSteps() {
+		step.Result = nil
+	}
 	if r := out.GetResult(); r != nil {
 		out.Result = &warifuv1.StoredResult{Outcome: r.GetOutcome(), CompletedAt: r.GetCompletedAt()}
 	}

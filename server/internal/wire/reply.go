@@ -82,7 +82,10 @@ func (out *ClaimReply) Fill(m *warifuv1.ClaimRequest, r *claim.Request, a *claim
 	if a.ExpiresAt != 0 && a.ExpiresAt != claim.Never {
 		res.ExpiresAt = times.timestamp(a.ExpiresAt)
 	}
-	res.Progress = progressOf(a.Standing)
+	res.Progress, res.Steps = progressOf(a.Standing), stepsOf(a.Steps)
+	if r.Key.Consumer != res.Consumer && (a.Decision == claim.Granted || a.Decision == claim.Doubtful) {
+		res.RecordConsumer = r.Key.Consumer
+	}
 	switch a.Decision {
 	case claim.Granted:
 		out.fillGrant(m, r, a, times)

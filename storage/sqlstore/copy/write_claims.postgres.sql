@@ -4,5 +4,5 @@ COPY claim_records (
   version, state, takeover, attempt, attempt_id, fence, digests, event_time,
   claimed_at, granted_at, lease_until, hold_until, expires_at, ended_at,
   hold, attempts_max, redelivery_window, retention, hold_max, result_bytes_max, history,
-  outcome, result_info, result, progress
+  outcome, result_info, result, progress, step_state, steps
 ) FROM STDIN (FORMAT binary)

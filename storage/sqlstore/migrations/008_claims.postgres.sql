@@ -21,8 +21,16 @@
 --   redelivery_window  24 hours
 --   retention          twice the redelivery window
 --
--- lease_tenant is set, and ends_in_doubt may be true, only while the record is in progress.
+-- lease_tenant is set only while the record is in progress. ends_in_doubt is claim.Record.EndsInDoubt.
 -- progress is NULL unless an unfinished record has failed, crashed or been retried: see claim.Progress.
+--
+-- Until the record is finished, result has the results of its steps. step_state is NULL unless a step has had an effect:
+--
+--   1  no step is open
+--   2  a step is open, and hold is true for that reason alone
+--   3  a step is open under HOLD
+--
+-- A completion leaves step_state and hold as they are.
 -- The widest types come first, because PostgreSQL pads each column to its alignment.
 CREATE TABLE IF NOT EXISTS claim_records (
   fence             INT8        NOT NULL,
@@ -47,6 +55,7 @@ CREATE TABLE IF NOT EXISTS claim_records (
   state             INT2        NOT NULL,
   takeover          INT2,
   outcome           INT2,
+  step_state        INT2,
   hold              BOOL        NOT NULL,
   ends_in_doubt     BOOL        NOT NULL,
   key               BYTEA       NOT NULL,
@@ -55,6 +64,7 @@ CREATE TABLE IF NOT EXISTS claim_records (
   result_info       BYTEA,
   result            BYTEA,
   progress          BYTEA,
+  steps             BYTEA,
   PRIMARY KEY (shard, key)
 ) WITH (autovacuum_vacuum_scale_factor = 0.02);
 

@@ -1,4 +1,4 @@
--- Drops the digests, the result and the progress. Keeps the fence and attempt ID, so that a delayed
+-- Drops the digests, the result, the progress and the steps. Keeps the fence and attempt ID, so that a delayed
 -- request from that attempt cannot recreate the record.
 UPDATE claim_records AS c
 SET
@@ -7,7 +7,7 @@ SET
     c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + coalesce(c.retention, 2 * coalesce(c.redelivery_window, INTERVAL '24 hours')) END,
     greatest(t.dated, c.lease_until) + coalesce(c.redelivery_window, INTERVAL '24 hours')
   ),
-  digests = NULL, event_time = NULL, outcome = NULL, result_info = NULL, result = NULL, history = i.history, progress = NULL
+  digests = NULL, event_time = NULL, outcome = NULL, result_info = NULL, result = NULL, history = i.history, progress = NULL, steps = NULL
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,

@@ -4,7 +4,8 @@ SET
   version = c.version + 1, state = CASE WHEN i.outcome IS NULL THEN 1 ELSE 4 END, ended_at = CASE WHEN i.outcome IS NOT NULL THEN t.dated END,
   lease_tenant = CASE WHEN i.outcome IS NULL THEN c.lease_tenant END, ends_in_doubt = c.ends_in_doubt AND i.outcome IS NULL,
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window),
-  outcome = i.outcome, result_info = i.result_info, result = i.result, progress = CASE WHEN i.outcome IS NULL THEN c.progress END
+  outcome = i.outcome, result_info = i.result_info, result = CASE WHEN i.outcome IS NULL THEN c.result ELSE i.result END,
+  progress = CASE WHEN i.outcome IS NULL THEN c.progress END
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,

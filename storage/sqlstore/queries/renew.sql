@@ -5,7 +5,8 @@ SET
   lease_tenant = CASE WHEN i.outcome IS NULL THEN c.lease_tenant END, ends_in_doubt = c.ends_in_doubt AND i.outcome IS NULL,
   lease_until = t.dated + i.lease, hold_until = t.dated + greatest(c.hold_max, i.lease),
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, t.dated + i.lease + c.redelivery_window),
-  outcome = i.outcome, result_info = i.result_info, result = i.result, progress = CASE WHEN i.outcome IS NULL THEN c.progress END
+  outcome = i.outcome, result_info = i.result_info, result = CASE WHEN i.outcome IS NULL THEN c.result ELSE i.result END,
+  progress = CASE WHEN i.outcome IS NULL THEN c.progress END
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,

@@ -15,6 +15,6 @@ WHERE c.shard = i.shard AND c.key = i.key
   AND CASE
     WHEN c.state = 3 OR (c.state = 1 AND c.lease_until <= t.at AND c.hold) THEN i.expected = 3
     WHEN c.state = 1 THEN i.expected = 1 AND (c.lease_until > t.at OR c.expires_at > t.at OR c.ends_in_doubt)
-    ELSE c.state = 2 AND i.expected = 2 AND c.expires_at > t.at
+    ELSE c.state = 2 AND i.expected = 2 AND (c.expires_at > t.at OR c.ends_in_doubt)
     END
 RETURNING i.n

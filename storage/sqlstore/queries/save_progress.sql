@@ -1,9 +1,12 @@
--- Stores the failure that an unfinished claim's owner has reported, and may release the claim.
+-- Stores the failure that an unfinished claim's owner has reported, and may release the claim as release.sql does.
 UPDATE claim_records AS c
 SET
   version = c.version + 1, progress = i.progress,
-  state = CASE WHEN i.releases THEN 2 ELSE c.state END, ended_at = CASE WHEN i.releases THEN t.dated ELSE c.ended_at END,
-  lease_tenant = CASE WHEN NOT i.releases THEN c.lease_tenant END, ends_in_doubt = c.ends_in_doubt AND NOT i.releases,
+  state = CASE WHEN i.releases AND coalesce(c.step_state, 0) < 2 THEN 2 ELSE c.state END,
+  ended_at = CASE WHEN i.releases AND coalesce(c.step_state, 0) < 2 THEN t.dated ELSE c.ended_at END,
+  lease_tenant = CASE WHEN i.releases AND coalesce(c.step_state, 0) < 2 THEN NULL ELSE c.lease_tenant END,
+  ends_in_doubt = CASE WHEN i.releases AND coalesce(c.step_state, 0) < 2 THEN c.step_state IS NOT NULL ELSE c.ends_in_doubt END,
+  lease_until = CASE WHEN i.releases AND c.step_state >= 2 THEN least(c.lease_until, t.at) ELSE c.lease_until END,
   expires_at = greatest(c.expires_at, CASE WHEN t.dated > t.at THEN t.dated + c.retention END, greatest(t.dated, c.lease_until) + c.redelivery_window)
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,

@@ -577,6 +577,119 @@ func (OnTooOld) EnumDescriptor() ([]byte, []int) {
 	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
 }
 
+// StepStatus says how far a step has come.
+type StepStatus int32
+
+const (
+	StepStatus_STEP_STATUS_UNSPECIFIED StepStatus = 0
+	// The step is open: it has started, and may have had its effect. While a step is open, a
+	// release or an expired lease puts the event in doubt, even under REGRANT.
+	StepStatus_STEP_STATUS_STARTED StepStatus = 1
+	// The step has had its effect, and must not run again.
+	StepStatus_STEP_STATUS_FINISHED StepStatus = 2
+	// The step's latest start had no effect, so it may run again.
+	StepStatus_STEP_STATUS_NO_EFFECT StepStatus = 3
+)
+
+// Enum value maps for StepStatus.
+var (
+	StepStatus_name = map[int32]string{
+		0: "STEP_STATUS_UNSPECIFIED",
+		1: "STEP_STATUS_STARTED",
+		2: "STEP_STATUS_FINISHED",
+		3: "STEP_STATUS_NO_EFFECT",
+	}
+	StepStatus_value = map[string]int32{
+		"STEP_STATUS_UNSPECIFIED": 0,
+		"STEP_STATUS_STARTED":     1,
+		"STEP_STATUS_FINISHED":    2,
+		"STEP_STATUS_NO_EFFECT":   3,
+	}
+)
+
+func (x StepStatus) Enum() *StepStatus {
+	p := new(StepStatus)
+	*p = x
+	return p
+}
+
+func (x StepStatus) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StepStatus) Descriptor() protoreflect.EnumDescriptor {
+	return file_warifu_v1_claim_proto_enumTypes[9].Descriptor()
+}
+
+func (StepStatus) Type() protoreflect.EnumType {
+	return &file_warifu_v1_claim_proto_enumTypes[9]
+}
+
+func (x StepStatus) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StepStatus.Descriptor instead.
+func (StepStatus) EnumDescriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
+}
+
+// StepSource is who gave a step its status.
+type StepSource int32
+
+const (
+	StepSource_STEP_SOURCE_UNSPECIFIED StepSource = 0
+	// The holder of a grant.
+	StepSource_STEP_SOURCE_WORKER StepSource = 1
+	// The lookup of a recovering claim.
+	StepSource_STEP_SOURCE_LOOKUP StepSource = 2
+	// An operator.
+	StepSource_STEP_SOURCE_OPERATOR StepSource = 3
+)
+
+// Enum value maps for StepSource.
+var (
+	StepSource_name = map[int32]string{
+		0: "STEP_SOURCE_UNSPECIFIED",
+		1: "STEP_SOURCE_WORKER",
+		2: "STEP_SOURCE_LOOKUP",
+		3: "STEP_SOURCE_OPERATOR",
+	}
+	StepSource_value = map[string]int32{
+		"STEP_SOURCE_UNSPECIFIED": 0,
+		"STEP_SOURCE_WORKER":      1,
+		"STEP_SOURCE_LOOKUP":      2,
+		"STEP_SOURCE_OPERATOR":    3,
+	}
+)
+
+func (x StepSource) Enum() *StepSource {
+	p := new(StepSource)
+	*p = x
+	return p
+}
+
+func (x StepSource) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StepSource) Descriptor() protoreflect.EnumDescriptor {
+	return file_warifu_v1_claim_proto_enumTypes[10].Descriptor()
+}
+
+func (StepSource) Type() protoreflect.EnumType {
+	return &file_warifu_v1_claim_proto_enumTypes[10]
+}
+
+func (x StepSource) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StepSource.Descriptor instead.
+func (StepSource) EnumDescriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
+}
+
 // Evidence is what the client knows about a run that had no grant.
 type Evidence int32
 
@@ -621,11 +734,11 @@ func (x Evidence) String() string {
 }
 
 func (Evidence) Descriptor() protoreflect.EnumDescriptor {
-	return file_warifu_v1_claim_proto_enumTypes[9].Descriptor()
+	return file_warifu_v1_claim_proto_enumTypes[11].Descriptor()
 }
 
 func (Evidence) Type() protoreflect.EnumType {
-	return &file_warifu_v1_claim_proto_enumTypes[9]
+	return &file_warifu_v1_claim_proto_enumTypes[11]
 }
 
 func (x Evidence) Number() protoreflect.EnumNumber {
@@ -634,7 +747,7 @@ func (x Evidence) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Evidence.Descriptor instead.
 func (Evidence) EnumDescriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{11}
 }
 
 // Settlement is the result of reconciling one run.
@@ -709,11 +822,11 @@ func (x Settlement) String() string {
 }
 
 func (Settlement) Descriptor() protoreflect.EnumDescriptor {
-	return file_warifu_v1_claim_proto_enumTypes[10].Descriptor()
+	return file_warifu_v1_claim_proto_enumTypes[12].Descriptor()
 }
 
 func (Settlement) Type() protoreflect.EnumType {
-	return &file_warifu_v1_claim_proto_enumTypes[10]
+	return &file_warifu_v1_claim_proto_enumTypes[12]
 }
 
 func (x Settlement) Number() protoreflect.EnumNumber {
@@ -722,7 +835,7 @@ func (x Settlement) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Settlement.Descriptor instead.
 func (Settlement) EnumDescriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{12}
 }
 
 // Digest is a fingerprint of an event's content. The server compares digests of the
@@ -1024,9 +1137,13 @@ type ClaimRequest struct {
 	// If set, the claim is DEFERRED while the event's next run is not due, and if it has more
 	// crashes than the gate accepts. The holder of the grant must report a failure with Save.
 	// A claim with record ignores it.
-	Gate          *Gate `protobuf:"bytes,18,opt,name=gate,proto3" json:"gate,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Gate *Gate `protobuf:"bytes,18,opt,name=gate,proto3" json:"gate,omitempty"`
+	// With recover_fence, what the lookups of the event's open steps have found: FINISHED or
+	// NO_EFFECT for each. The event stays in doubt unless they cover every open step. A claim
+	// with record never recovers an event that has steps.
+	RecoveredSteps []*StepReport `protobuf:"bytes,19,rep,name=recovered_steps,json=recoveredSteps,proto3" json:"recovered_steps,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
@@ -1185,6 +1302,194 @@ func (x *ClaimRequest) GetGate() *Gate {
 	return nil
 }
 
+func (x *ClaimRequest) GetRecoveredSteps() []*StepReport {
+	if x != nil {
+		return x.RecoveredSteps
+	}
+	return nil
+}
+
+// StepReport changes the status of one step. An event has at most 100 steps.
+type StepReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The step's name, 1-128 bytes of UTF-8 without control characters. It is stored unencrypted.
+	Name   string     `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Status StepStatus `protobuf:"varint,2,opt,name=status,proto3,enum=warifu.v1.StepStatus" json:"status,omitempty"`
+	// In a save, required with STARTED and NO_EFFECT. A start has the number that the grant shows
+	// for the step, plus 1. NO_EFFECT repeats the number of its start. A delayed or resent
+	// report therefore undoes no later one.
+	Number uint32 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// With FINISHED, the step's result. The SDKs send JSON. An event's step results share the
+	// consumer's result limit. A step whose result does not fit is stored as finished without it.
+	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
+	// With FINISHED, RESULT_OMITTED_TOO_LARGE if the result is left out.
+	ResultOmitted ResultOmitted `protobuf:"varint,5,opt,name=result_omitted,json=resultOmitted,proto3,enum=warifu.v1.ResultOmitted" json:"result_omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepReport) Reset() {
+	*x = StepReport{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepReport) ProtoMessage() {}
+
+func (x *StepReport) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepReport.ProtoReflect.Descriptor instead.
+func (*StepReport) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *StepReport) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StepReport) GetStatus() StepStatus {
+	if x != nil {
+		return x.Status
+	}
+	return StepStatus_STEP_STATUS_UNSPECIFIED
+}
+
+func (x *StepReport) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *StepReport) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *StepReport) GetResultOmitted() ResultOmitted {
+	if x != nil {
+		return x.ResultOmitted
+	}
+	return ResultOmitted_RESULT_OMITTED_UNSPECIFIED
+}
+
+// Step is what an event's record keeps about one of its steps.
+type Step struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Status StepStatus             `protobuf:"varint,2,opt,name=status,proto3,enum=warifu.v1.StepStatus" json:"status,omitempty"`
+	// The number of its latest start, or 0 if no start was saved.
+	Number uint32 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// With FINISHED, the result. Only a grant and Lookup return it, until the event is completed.
+	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
+	// Why the result is missing. After BATCH_BUDGET, resend the claim with Claim.
+	ResultOmitted ResultOmitted `protobuf:"varint,5,opt,name=result_omitted,json=resultOmitted,proto3,enum=warifu.v1.ResultOmitted" json:"result_omitted,omitempty"`
+	// When the step got its status.
+	SavedAt       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=saved_at,json=savedAt,proto3" json:"saved_at,omitempty"`
+	Source        StepSource             `protobuf:"varint,7,opt,name=source,proto3,enum=warifu.v1.StepSource" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Step) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Step) GetStatus() StepStatus {
+	if x != nil {
+		return x.Status
+	}
+	return StepStatus_STEP_STATUS_UNSPECIFIED
+}
+
+func (x *Step) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Step) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *Step) GetResultOmitted() ResultOmitted {
+	if x != nil {
+		return x.ResultOmitted
+	}
+	return ResultOmitted_RESULT_OMITTED_UNSPECIFIED
+}
+
+func (x *Step) GetSavedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SavedAt
+	}
+	return nil
+}
+
+func (x *Step) GetSource() StepSource {
+	if x != nil {
+		return x.Source
+	}
+	return StepSource_STEP_SOURCE_UNSPECIFIED
+}
+
 // Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
 type Gate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1202,7 +1507,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	mi := &file_warifu_v1_claim_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1214,7 +1519,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[4]
+	mi := &file_warifu_v1_claim_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1227,7 +1532,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{4}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Gate) GetCrashesMax() uint32 {
@@ -1273,7 +1578,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	mi := &file_warifu_v1_claim_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1285,7 +1590,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[5]
+	mi := &file_warifu_v1_claim_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1298,7 +1603,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{5}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Progress) GetCrashes() uint32 {
@@ -1368,7 +1673,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[6]
+	mi := &file_warifu_v1_claim_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1685,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[6]
+	mi := &file_warifu_v1_claim_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1698,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{6}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Grant) GetFence() int64 {
@@ -1461,7 +1766,7 @@ type Doubt struct {
 
 func (x *Doubt) Reset() {
 	*x = Doubt{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[7]
+	mi := &file_warifu_v1_claim_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1778,7 @@ func (x *Doubt) String() string {
 func (*Doubt) ProtoMessage() {}
 
 func (x *Doubt) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[7]
+	mi := &file_warifu_v1_claim_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1791,7 @@ func (x *Doubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Doubt.ProtoReflect.Descriptor instead.
 func (*Doubt) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{7}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Doubt) GetFence() int64 {
@@ -1535,14 +1840,19 @@ type ClaimResponse struct {
 	// may be out of date after a restore from backup.
 	Doubt *Doubt `protobuf:"bytes,11,opt,name=doubt,proto3" json:"doubt,omitempty"`
 	// Set with DEFERRED, and with GRANTED if the record has progress.
-	Progress      *Progress `protobuf:"bytes,12,opt,name=progress,proto3" json:"progress,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Progress *Progress `protobuf:"bytes,12,opt,name=progress,proto3" json:"progress,omitempty"`
+	// With GRANTED, the event's steps. With doubt, the same without their results.
+	Steps []*Step `protobuf:"bytes,13,rep,name=steps,proto3" json:"steps,omitempty"`
+	// With GRANTED and IN_DOUBT, the consumer that has the record, if the request named an alias.
+	// Derive a step's key from this name, so that a rename does not change the key.
+	RecordConsumer string `protobuf:"bytes,14,opt,name=record_consumer,json=recordConsumer,proto3" json:"record_consumer,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
 	*x = ClaimResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[8]
+	mi := &file_warifu_v1_claim_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1864,7 @@ func (x *ClaimResponse) String() string {
 func (*ClaimResponse) ProtoMessage() {}
 
 func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[8]
+	mi := &file_warifu_v1_claim_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1877,7 @@ func (x *ClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResponse.ProtoReflect.Descriptor instead.
 func (*ClaimResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{8}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClaimResponse) GetDecision() Decision {
@@ -1654,6 +1964,20 @@ func (x *ClaimResponse) GetProgress() *Progress {
 	return nil
 }
 
+func (x *ClaimResponse) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *ClaimResponse) GetRecordConsumer() string {
+	if x != nil {
+		return x.RecordConsumer
+	}
+	return ""
+}
+
 type BatchClaimRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*ClaimRequest        `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -1663,7 +1987,7 @@ type BatchClaimRequest struct {
 
 func (x *BatchClaimRequest) Reset() {
 	*x = BatchClaimRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[9]
+	mi := &file_warifu_v1_claim_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1675,7 +1999,7 @@ func (x *BatchClaimRequest) String() string {
 func (*BatchClaimRequest) ProtoMessage() {}
 
 func (x *BatchClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[9]
+	mi := &file_warifu_v1_claim_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1688,7 +2012,7 @@ func (x *BatchClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimRequest.ProtoReflect.Descriptor instead.
 func (*BatchClaimRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{9}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BatchClaimRequest) GetItems() []*ClaimRequest {
@@ -1712,7 +2036,7 @@ type BatchClaimResult struct {
 
 func (x *BatchClaimResult) Reset() {
 	*x = BatchClaimResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[10]
+	mi := &file_warifu_v1_claim_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1724,7 +2048,7 @@ func (x *BatchClaimResult) String() string {
 func (*BatchClaimResult) ProtoMessage() {}
 
 func (x *BatchClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[10]
+	mi := &file_warifu_v1_claim_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1737,7 +2061,7 @@ func (x *BatchClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimResult.ProtoReflect.Descriptor instead.
 func (*BatchClaimResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{10}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BatchClaimResult) GetResult() isBatchClaimResult_Result {
@@ -1791,7 +2115,7 @@ type BatchClaimResponse struct {
 
 func (x *BatchClaimResponse) Reset() {
 	*x = BatchClaimResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[11]
+	mi := &file_warifu_v1_claim_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +2127,7 @@ func (x *BatchClaimResponse) String() string {
 func (*BatchClaimResponse) ProtoMessage() {}
 
 func (x *BatchClaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[11]
+	mi := &file_warifu_v1_claim_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +2140,7 @@ func (x *BatchClaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchClaimResponse.ProtoReflect.Descriptor instead.
 func (*BatchClaimResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{11}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BatchClaimResponse) GetResults() []*BatchClaimResult {
@@ -1839,7 +2163,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[12]
+	mi := &file_warifu_v1_claim_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +2175,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[12]
+	mi := &file_warifu_v1_claim_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +2188,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{12}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CompleteRequest) GetConsumer() string {
@@ -1918,7 +2242,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[13]
+	mi := &file_warifu_v1_claim_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2254,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[13]
+	mi := &file_warifu_v1_claim_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2267,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{13}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CompleteResponse) GetStatus() Status {
@@ -2004,7 +2328,7 @@ type BatchCompleteRequest struct {
 
 func (x *BatchCompleteRequest) Reset() {
 	*x = BatchCompleteRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[14]
+	mi := &file_warifu_v1_claim_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2340,7 @@ func (x *BatchCompleteRequest) String() string {
 func (*BatchCompleteRequest) ProtoMessage() {}
 
 func (x *BatchCompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[14]
+	mi := &file_warifu_v1_claim_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2353,7 @@ func (x *BatchCompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteRequest.ProtoReflect.Descriptor instead.
 func (*BatchCompleteRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{14}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BatchCompleteRequest) GetItems() []*CompleteRequest {
@@ -2053,7 +2377,7 @@ type BatchCompleteResult struct {
 
 func (x *BatchCompleteResult) Reset() {
 	*x = BatchCompleteResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[15]
+	mi := &file_warifu_v1_claim_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2389,7 @@ func (x *BatchCompleteResult) String() string {
 func (*BatchCompleteResult) ProtoMessage() {}
 
 func (x *BatchCompleteResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[15]
+	mi := &file_warifu_v1_claim_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2402,7 @@ func (x *BatchCompleteResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteResult.ProtoReflect.Descriptor instead.
 func (*BatchCompleteResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{15}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BatchCompleteResult) GetResult() isBatchCompleteResult_Result {
@@ -2131,7 +2455,7 @@ type BatchCompleteResponse struct {
 
 func (x *BatchCompleteResponse) Reset() {
 	*x = BatchCompleteResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[16]
+	mi := &file_warifu_v1_claim_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2143,7 +2467,7 @@ func (x *BatchCompleteResponse) String() string {
 func (*BatchCompleteResponse) ProtoMessage() {}
 
 func (x *BatchCompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[16]
+	mi := &file_warifu_v1_claim_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2156,7 +2480,7 @@ func (x *BatchCompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCompleteResponse.ProtoReflect.Descriptor instead.
 func (*BatchCompleteResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{16}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BatchCompleteResponse) GetResults() []*BatchCompleteResult {
@@ -2183,7 +2507,7 @@ type ExtendItem struct {
 
 func (x *ExtendItem) Reset() {
 	*x = ExtendItem{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[17]
+	mi := &file_warifu_v1_claim_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2519,7 @@ func (x *ExtendItem) String() string {
 func (*ExtendItem) ProtoMessage() {}
 
 func (x *ExtendItem) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[17]
+	mi := &file_warifu_v1_claim_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2532,7 @@ func (x *ExtendItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendItem.ProtoReflect.Descriptor instead.
 func (*ExtendItem) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{17}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExtendItem) GetConsumer() string {
@@ -2255,7 +2579,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[18]
+	mi := &file_warifu_v1_claim_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2591,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[18]
+	mi := &file_warifu_v1_claim_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2604,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{18}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExtendRequest) GetItems() []*ExtendItem {
@@ -2305,7 +2629,7 @@ type ExtendAnswer struct {
 
 func (x *ExtendAnswer) Reset() {
 	*x = ExtendAnswer{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[19]
+	mi := &file_warifu_v1_claim_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2641,7 @@ func (x *ExtendAnswer) String() string {
 func (*ExtendAnswer) ProtoMessage() {}
 
 func (x *ExtendAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[19]
+	mi := &file_warifu_v1_claim_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2654,7 @@ func (x *ExtendAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendAnswer.ProtoReflect.Descriptor instead.
 func (*ExtendAnswer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{19}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExtendAnswer) GetStatus() Status {
@@ -2382,7 +2706,7 @@ type ExtendResult struct {
 
 func (x *ExtendResult) Reset() {
 	*x = ExtendResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[20]
+	mi := &file_warifu_v1_claim_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2718,7 @@ func (x *ExtendResult) String() string {
 func (*ExtendResult) ProtoMessage() {}
 
 func (x *ExtendResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[20]
+	mi := &file_warifu_v1_claim_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2731,7 @@ func (x *ExtendResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResult.ProtoReflect.Descriptor instead.
 func (*ExtendResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{20}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExtendResult) GetResult() isExtendResult_Result {
@@ -2462,7 +2786,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[21]
+	mi := &file_warifu_v1_claim_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2798,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[21]
+	mi := &file_warifu_v1_claim_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2487,7 +2811,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{21}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExtendResponse) GetResults() []*ExtendResult {
@@ -2516,7 +2840,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[22]
+	mi := &file_warifu_v1_claim_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2528,7 +2852,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[22]
+	mi := &file_warifu_v1_claim_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2541,7 +2865,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{22}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReleaseRequest) GetConsumer() string {
@@ -2585,7 +2909,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[23]
+	mi := &file_warifu_v1_claim_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2921,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[23]
+	mi := &file_warifu_v1_claim_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2934,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{23}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReleaseResponse) GetStatus() Status {
@@ -2659,8 +2983,8 @@ type Failure struct {
 	GiveUp bool `protobuf:"varint,2,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	// The caller's retry schedule: at most 128 opaque bytes, which are stored unencrypted.
 	Note []byte `protobuf:"bytes,3,opt,name=note,proto3" json:"note,omitempty"`
-	// If true, the attempt had no side effect, and its grant is released. Otherwise its lease
-	// is left to expire.
+	// If true, the attempt had no side effect outside its steps, and its grant is released. Otherwise
+	// its lease is left to expire.
 	Release       bool `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2668,7 +2992,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	mi := &file_warifu_v1_claim_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +3004,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[24]
+	mi := &file_warifu_v1_claim_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +3017,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{24}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Failure) GetDueIn() *durationpb.Duration {
@@ -2731,15 +3055,18 @@ type SaveItem struct {
 	EventId   string                 `protobuf:"bytes,2,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
 	AttemptId string                 `protobuf:"bytes,3,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	Fence     int64                  `protobuf:"varint,4,opt,name=fence,proto3" json:"fence,omitempty"`
-	// Required.
-	Failure       *Failure `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Set either failure or steps.
+	Failure *Failure `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Reports of different steps, which are stored together or not at all. A finished step keeps its
+	// first result. The status is STALE if a start is refused, and that step must then not run.
+	Steps         []*StepReport `protobuf:"bytes,6,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SaveItem) Reset() {
 	*x = SaveItem{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	mi := &file_warifu_v1_claim_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +3078,7 @@ func (x *SaveItem) String() string {
 func (*SaveItem) ProtoMessage() {}
 
 func (x *SaveItem) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[25]
+	mi := &file_warifu_v1_claim_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +3091,7 @@ func (x *SaveItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveItem.ProtoReflect.Descriptor instead.
 func (*SaveItem) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{25}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SaveItem) GetConsumer() string {
@@ -2802,6 +3129,13 @@ func (x *SaveItem) GetFailure() *Failure {
 	return nil
 }
 
+func (x *SaveItem) GetSteps() []*StepReport {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 type SaveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*SaveItem            `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
@@ -2811,7 +3145,7 @@ type SaveRequest struct {
 
 func (x *SaveRequest) Reset() {
 	*x = SaveRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	mi := &file_warifu_v1_claim_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +3157,7 @@ func (x *SaveRequest) String() string {
 func (*SaveRequest) ProtoMessage() {}
 
 func (x *SaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[26]
+	mi := &file_warifu_v1_claim_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2836,7 +3170,7 @@ func (x *SaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveRequest.ProtoReflect.Descriptor instead.
 func (*SaveRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{26}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SaveRequest) GetItems() []*SaveItem {
@@ -2860,7 +3194,7 @@ type SaveAnswer struct {
 
 func (x *SaveAnswer) Reset() {
 	*x = SaveAnswer{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	mi := &file_warifu_v1_claim_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +3206,7 @@ func (x *SaveAnswer) String() string {
 func (*SaveAnswer) ProtoMessage() {}
 
 func (x *SaveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[27]
+	mi := &file_warifu_v1_claim_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2885,7 +3219,7 @@ func (x *SaveAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveAnswer.ProtoReflect.Descriptor instead.
 func (*SaveAnswer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{27}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SaveAnswer) GetStatus() Status {
@@ -2930,7 +3264,7 @@ type SaveResult struct {
 
 func (x *SaveResult) Reset() {
 	*x = SaveResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	mi := &file_warifu_v1_claim_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2942,7 +3276,7 @@ func (x *SaveResult) String() string {
 func (*SaveResult) ProtoMessage() {}
 
 func (x *SaveResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[28]
+	mi := &file_warifu_v1_claim_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2955,7 +3289,7 @@ func (x *SaveResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
 func (*SaveResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{28}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SaveResult) GetResult() isSaveResult_Result {
@@ -3011,7 +3345,7 @@ type SaveResponse struct {
 
 func (x *SaveResponse) Reset() {
 	*x = SaveResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	mi := &file_warifu_v1_claim_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3023,7 +3357,7 @@ func (x *SaveResponse) String() string {
 func (*SaveResponse) ProtoMessage() {}
 
 func (x *SaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[29]
+	mi := &file_warifu_v1_claim_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3036,7 +3370,7 @@ func (x *SaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveResponse.ProtoReflect.Descriptor instead.
 func (*SaveResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{29}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SaveResponse) GetResults() []*SaveResult {
@@ -3077,7 +3411,7 @@ type ReconcileItem struct {
 
 func (x *ReconcileItem) Reset() {
 	*x = ReconcileItem{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[30]
+	mi := &file_warifu_v1_claim_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3423,7 @@ func (x *ReconcileItem) String() string {
 func (*ReconcileItem) ProtoMessage() {}
 
 func (x *ReconcileItem) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[30]
+	mi := &file_warifu_v1_claim_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3436,7 @@ func (x *ReconcileItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileItem.ProtoReflect.Descriptor instead.
 func (*ReconcileItem) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{30}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReconcileItem) GetConsumer() string {
@@ -3163,7 +3497,7 @@ type ReconcileRequest struct {
 
 func (x *ReconcileRequest) Reset() {
 	*x = ReconcileRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[31]
+	mi := &file_warifu_v1_claim_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3175,7 +3509,7 @@ func (x *ReconcileRequest) String() string {
 func (*ReconcileRequest) ProtoMessage() {}
 
 func (x *ReconcileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[31]
+	mi := &file_warifu_v1_claim_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3188,7 +3522,7 @@ func (x *ReconcileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileRequest.ProtoReflect.Descriptor instead.
 func (*ReconcileRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{31}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReconcileRequest) GetItems() []*ReconcileItem {
@@ -3216,7 +3550,7 @@ type ReconcileAnswer struct {
 
 func (x *ReconcileAnswer) Reset() {
 	*x = ReconcileAnswer{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[32]
+	mi := &file_warifu_v1_claim_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3228,7 +3562,7 @@ func (x *ReconcileAnswer) String() string {
 func (*ReconcileAnswer) ProtoMessage() {}
 
 func (x *ReconcileAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[32]
+	mi := &file_warifu_v1_claim_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3575,7 @@ func (x *ReconcileAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileAnswer.ProtoReflect.Descriptor instead.
 func (*ReconcileAnswer) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{32}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReconcileAnswer) GetSettlement() Settlement {
@@ -3300,7 +3634,7 @@ type ReconcileResult struct {
 
 func (x *ReconcileResult) Reset() {
 	*x = ReconcileResult{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[33]
+	mi := &file_warifu_v1_claim_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3312,7 +3646,7 @@ func (x *ReconcileResult) String() string {
 func (*ReconcileResult) ProtoMessage() {}
 
 func (x *ReconcileResult) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[33]
+	mi := &file_warifu_v1_claim_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3659,7 @@ func (x *ReconcileResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileResult.ProtoReflect.Descriptor instead.
 func (*ReconcileResult) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{33}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReconcileResult) GetResult() isReconcileResult_Result {
@@ -3381,7 +3715,7 @@ type ReconcileResponse struct {
 
 func (x *ReconcileResponse) Reset() {
 	*x = ReconcileResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[34]
+	mi := &file_warifu_v1_claim_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3727,7 @@ func (x *ReconcileResponse) String() string {
 func (*ReconcileResponse) ProtoMessage() {}
 
 func (x *ReconcileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[34]
+	mi := &file_warifu_v1_claim_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3740,7 @@ func (x *ReconcileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReconcileResponse.ProtoReflect.Descriptor instead.
 func (*ReconcileResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{34}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReconcileResponse) GetResults() []*ReconcileResult {
@@ -3433,7 +3767,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[35]
+	mi := &file_warifu_v1_claim_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3779,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[35]
+	mi := &file_warifu_v1_claim_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3792,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{35}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LookupRequest) GetConsumer() string {
@@ -3503,14 +3837,16 @@ type ClaimRecord struct {
 	Progress *Progress `protobuf:"bytes,18,opt,name=progress,proto3" json:"progress,omitempty"`
 	// With IN_PROGRESS, true if the attempt has reported a failure. It is no longer running,
 	// and its lease is left to expire.
-	Failed        bool `protobuf:"varint,19,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed bool `protobuf:"varint,19,opt,name=failed,proto3" json:"failed,omitempty"`
+	// The event's steps, in the order of their first save. A completed event keeps their names and times.
+	Steps         []*Step `protobuf:"bytes,20,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRecord) Reset() {
 	*x = ClaimRecord{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[36]
+	mi := &file_warifu_v1_claim_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3858,7 @@ func (x *ClaimRecord) String() string {
 func (*ClaimRecord) ProtoMessage() {}
 
 func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[36]
+	mi := &file_warifu_v1_claim_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3871,7 @@ func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRecord.ProtoReflect.Descriptor instead.
 func (*ClaimRecord) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{36}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ClaimRecord) GetConsumer() string {
@@ -3671,6 +4007,13 @@ func (x *ClaimRecord) GetFailed() bool {
 	return false
 }
 
+func (x *ClaimRecord) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 type LookupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state is STATE_ABSENT if the event has no record.
@@ -3682,7 +4025,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[37]
+	mi := &file_warifu_v1_claim_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +4037,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[37]
+	mi := &file_warifu_v1_claim_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +4050,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{37}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LookupResponse) GetRecord() *ClaimRecord {
@@ -3733,7 +4076,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[38]
+	mi := &file_warifu_v1_claim_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3745,7 +4088,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[38]
+	mi := &file_warifu_v1_claim_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3758,7 +4101,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{38}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetPolicyRequest) GetConsumer() string {
@@ -3799,7 +4142,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[39]
+	mi := &file_warifu_v1_claim_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3811,7 +4154,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[39]
+	mi := &file_warifu_v1_claim_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3824,7 +4167,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{39}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Policy) GetOnLeaseLoss() OnLeaseLoss {
@@ -3948,7 +4291,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_warifu_v1_claim_proto_msgTypes[40]
+	mi := &file_warifu_v1_claim_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +4303,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_warifu_v1_claim_proto_msgTypes[40]
+	mi := &file_warifu_v1_claim_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3973,7 +4316,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{40}
+	return file_warifu_v1_claim_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetPolicyResponse) GetConsumer() string {
@@ -4060,7 +4403,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\fcompleted_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vcompletedAt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaa\a\n" +
 	"\fClaimRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
@@ -4082,11 +4425,27 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\bobserved\x18\x0f \x01(\bR\bobserved\x12'\n" +
 	"\x0fhas_alternative\x18\x10 \x01(\bR\x0ehasAlternative\x12K\n" +
 	"\x11redelivery_window\x18\x11 \x01(\v2\x19.google.protobuf.DurationH\x03R\x10redeliveryWindow\x88\x01\x01\x12#\n" +
-	"\x04gate\x18\x12 \x01(\v2\x0f.warifu.v1.GateR\x04gateB\r\n" +
+	"\x04gate\x18\x12 \x01(\v2\x0f.warifu.v1.GateR\x04gate\x12>\n" +
+	"\x0frecovered_steps\x18\x13 \x03(\v2\x15.warifu.v1.StepReportR\x0erecoveredStepsB\r\n" +
 	"\v_event_timeB\b\n" +
 	"\x06_leaseB\a\n" +
 	"\x05_waitB\x14\n" +
-	"\x12_redelivery_window\"l\n" +
+	"\x12_redelivery_window\"\xc0\x01\n" +
+	"\n" +
+	"StepReport\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
+	"\x06status\x18\x02 \x01(\x0e2\x15.warifu.v1.StepStatusR\x06status\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\rR\x06number\x12\x16\n" +
+	"\x06result\x18\x04 \x01(\fR\x06result\x12?\n" +
+	"\x0eresult_omitted\x18\x05 \x01(\x0e2\x18.warifu.v1.ResultOmittedR\rresultOmitted\"\xa0\x02\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
+	"\x06status\x18\x02 \x01(\x0e2\x15.warifu.v1.StepStatusR\x06status\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\rR\x06number\x12\x16\n" +
+	"\x06result\x18\x04 \x01(\fR\x06result\x12?\n" +
+	"\x0eresult_omitted\x18\x05 \x01(\x0e2\x18.warifu.v1.ResultOmittedR\rresultOmitted\x125\n" +
+	"\bsaved_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\asavedAt\x12-\n" +
+	"\x06source\x18\a \x01(\x0e2\x15.warifu.v1.StepSourceR\x06source\"l\n" +
 	"\x04Gate\x12\x1f\n" +
 	"\vcrashes_max\x18\x01 \x01(\rR\n" +
 	"crashesMax\x12\x18\n" +
@@ -4111,7 +4470,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x05Doubt\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x03R\x05fence\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12+\n" +
-	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\x9a\x04\n" +
+	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xea\x04\n" +
 	"\rClaimResponse\x12/\n" +
 	"\bdecision\x18\x01 \x01(\x0e2\x13.warifu.v1.DecisionR\bdecision\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -4128,7 +4487,9 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"expires_at\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\x12&\n" +
 	"\x05doubt\x18\v \x01(\v2\x10.warifu.v1.DoubtR\x05doubt\x12/\n" +
-	"\bprogress\x18\f \x01(\v2\x13.warifu.v1.ProgressR\bprogressB\v\n" +
+	"\bprogress\x18\f \x01(\v2\x13.warifu.v1.ProgressR\bprogress\x12%\n" +
+	"\x05steps\x18\r \x03(\v2\x0f.warifu.v1.StepR\x05steps\x12'\n" +
+	"\x0frecord_consumer\x18\x0e \x01(\tR\x0erecordConsumerB\v\n" +
 	"\t_accepted\"B\n" +
 	"\x11BatchClaimRequest\x12-\n" +
 	"\x05items\x18\x01 \x03(\v2\x17.warifu.v1.ClaimRequestR\x05items\"|\n" +
@@ -4205,14 +4566,15 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x06due_in\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05dueIn\x12\x17\n" +
 	"\agive_up\x18\x02 \x01(\bR\x06giveUp\x12\x12\n" +
 	"\x04note\x18\x03 \x01(\fR\x04note\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\bR\arelease\"\xa4\x01\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\"\xd1\x01\n" +
 	"\bSaveItem\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1d\n" +
 	"\n" +
 	"attempt_id\x18\x03 \x01(\tR\tattemptId\x12\x14\n" +
 	"\x05fence\x18\x04 \x01(\x03R\x05fence\x12,\n" +
-	"\afailure\x18\x05 \x01(\v2\x12.warifu.v1.FailureR\afailure\"8\n" +
+	"\afailure\x18\x05 \x01(\v2\x12.warifu.v1.FailureR\afailure\x12+\n" +
+	"\x05steps\x18\x06 \x03(\v2\x15.warifu.v1.StepReportR\x05steps\"8\n" +
 	"\vSaveRequest\x12)\n" +
 	"\x05items\x18\x01 \x03(\v2\x13.warifu.v1.SaveItemR\x05items\"\x96\x01\n" +
 	"\n" +
@@ -4262,7 +4624,7 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\x10protocol_version\x18\x02 \x01(\rR\x0fprotocolVersion\"F\n" +
 	"\rLookupRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
-	"\bevent_id\x18\x02 \x01(\tR\aeventId\"\xae\x06\n" +
+	"\bevent_id\x18\x02 \x01(\tR\aeventId\"\xd5\x06\n" +
 	"\vClaimRecord\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12&\n" +
@@ -4289,7 +4651,8 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\toperation\x18\x10 \x01(\tR\toperation\x12\x1c\n" +
 	"\treference\x18\x11 \x01(\tR\treference\x12/\n" +
 	"\bprogress\x18\x12 \x01(\v2\x13.warifu.v1.ProgressR\bprogress\x12\x16\n" +
-	"\x06failed\x18\x13 \x01(\bR\x06failed\"k\n" +
+	"\x06failed\x18\x13 \x01(\bR\x06failed\x12%\n" +
+	"\x05steps\x18\x14 \x03(\v2\x0f.warifu.v1.StepR\x05steps\"k\n" +
 	"\x0eLookupResponse\x12.\n" +
 	"\x06record\x18\x01 \x01(\v2\x16.warifu.v1.ClaimRecordR\x06record\x12)\n" +
 	"\x10protocol_version\x18\x02 \x01(\rR\x0fprotocolVersion\".\n" +
@@ -4371,7 +4734,19 @@ const file_warifu_v1_claim_proto_rawDesc = "" +
 	"\bOnTooOld\x12\x1a\n" +
 	"\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11ON_TOO_OLD_REFUSE\x10\x01\x12\x14\n" +
-	"\x10ON_TOO_OLD_GRANT\x10\x02*k\n" +
+	"\x10ON_TOO_OLD_GRANT\x10\x02*w\n" +
+	"\n" +
+	"StepStatus\x12\x1b\n" +
+	"\x17STEP_STATUS_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13STEP_STATUS_STARTED\x10\x01\x12\x18\n" +
+	"\x14STEP_STATUS_FINISHED\x10\x02\x12\x19\n" +
+	"\x15STEP_STATUS_NO_EFFECT\x10\x03*s\n" +
+	"\n" +
+	"StepSource\x12\x1b\n" +
+	"\x17STEP_SOURCE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12STEP_SOURCE_WORKER\x10\x01\x12\x16\n" +
+	"\x12STEP_SOURCE_LOOKUP\x10\x02\x12\x18\n" +
+	"\x14STEP_SOURCE_OPERATOR\x10\x03*k\n" +
 	"\bEvidence\x12\x18\n" +
 	"\x14EVIDENCE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fEVIDENCE_RAN\x10\x01\x12\x19\n" +
@@ -4414,8 +4789,8 @@ func file_warifu_v1_claim_proto_rawDescGZIP() []byte {
 	return file_warifu_v1_claim_proto_rawDescData
 }
 
-var file_warifu_v1_claim_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_warifu_v1_claim_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_warifu_v1_claim_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
+var file_warifu_v1_claim_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_warifu_v1_claim_proto_goTypes = []any{
 	(Decision)(0),                 // 0: warifu.v1.Decision
 	(Takeover)(0),                 // 1: warifu.v1.Takeover
@@ -4426,171 +4801,185 @@ var file_warifu_v1_claim_proto_goTypes = []any{
 	(OnLeaseLoss)(0),              // 6: warifu.v1.OnLeaseLoss
 	(OnUnavailable)(0),            // 7: warifu.v1.OnUnavailable
 	(OnTooOld)(0),                 // 8: warifu.v1.OnTooOld
-	(Evidence)(0),                 // 9: warifu.v1.Evidence
-	(Settlement)(0),               // 10: warifu.v1.Settlement
-	(*Digest)(nil),                // 11: warifu.v1.Digest
-	(*Completion)(nil),            // 12: warifu.v1.Completion
-	(*StoredResult)(nil),          // 13: warifu.v1.StoredResult
-	(*ClaimRequest)(nil),          // 14: warifu.v1.ClaimRequest
-	(*Gate)(nil),                  // 15: warifu.v1.Gate
-	(*Progress)(nil),              // 16: warifu.v1.Progress
-	(*Grant)(nil),                 // 17: warifu.v1.Grant
-	(*Doubt)(nil),                 // 18: warifu.v1.Doubt
-	(*ClaimResponse)(nil),         // 19: warifu.v1.ClaimResponse
-	(*BatchClaimRequest)(nil),     // 20: warifu.v1.BatchClaimRequest
-	(*BatchClaimResult)(nil),      // 21: warifu.v1.BatchClaimResult
-	(*BatchClaimResponse)(nil),    // 22: warifu.v1.BatchClaimResponse
-	(*CompleteRequest)(nil),       // 23: warifu.v1.CompleteRequest
-	(*CompleteResponse)(nil),      // 24: warifu.v1.CompleteResponse
-	(*BatchCompleteRequest)(nil),  // 25: warifu.v1.BatchCompleteRequest
-	(*BatchCompleteResult)(nil),   // 26: warifu.v1.BatchCompleteResult
-	(*BatchCompleteResponse)(nil), // 27: warifu.v1.BatchCompleteResponse
-	(*ExtendItem)(nil),            // 28: warifu.v1.ExtendItem
-	(*ExtendRequest)(nil),         // 29: warifu.v1.ExtendRequest
-	(*ExtendAnswer)(nil),          // 30: warifu.v1.ExtendAnswer
-	(*ExtendResult)(nil),          // 31: warifu.v1.ExtendResult
-	(*ExtendResponse)(nil),        // 32: warifu.v1.ExtendResponse
-	(*ReleaseRequest)(nil),        // 33: warifu.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 34: warifu.v1.ReleaseResponse
-	(*Failure)(nil),               // 35: warifu.v1.Failure
-	(*SaveItem)(nil),              // 36: warifu.v1.SaveItem
-	(*SaveRequest)(nil),           // 37: warifu.v1.SaveRequest
-	(*SaveAnswer)(nil),            // 38: warifu.v1.SaveAnswer
-	(*SaveResult)(nil),            // 39: warifu.v1.SaveResult
-	(*SaveResponse)(nil),          // 40: warifu.v1.SaveResponse
-	(*ReconcileItem)(nil),         // 41: warifu.v1.ReconcileItem
-	(*ReconcileRequest)(nil),      // 42: warifu.v1.ReconcileRequest
-	(*ReconcileAnswer)(nil),       // 43: warifu.v1.ReconcileAnswer
-	(*ReconcileResult)(nil),       // 44: warifu.v1.ReconcileResult
-	(*ReconcileResponse)(nil),     // 45: warifu.v1.ReconcileResponse
-	(*LookupRequest)(nil),         // 46: warifu.v1.LookupRequest
-	(*ClaimRecord)(nil),           // 47: warifu.v1.ClaimRecord
-	(*LookupResponse)(nil),        // 48: warifu.v1.LookupResponse
-	(*GetPolicyRequest)(nil),      // 49: warifu.v1.GetPolicyRequest
-	(*Policy)(nil),                // 50: warifu.v1.Policy
-	(*GetPolicyResponse)(nil),     // 51: warifu.v1.GetPolicyResponse
-	nil,                           // 52: warifu.v1.Completion.MetadataEntry
-	nil,                           // 53: warifu.v1.StoredResult.MetadataEntry
-	(*timestamppb.Timestamp)(nil), // 54: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 55: google.protobuf.Duration
-	(*ItemError)(nil),             // 56: warifu.v1.ItemError
+	(StepStatus)(0),               // 9: warifu.v1.StepStatus
+	(StepSource)(0),               // 10: warifu.v1.StepSource
+	(Evidence)(0),                 // 11: warifu.v1.Evidence
+	(Settlement)(0),               // 12: warifu.v1.Settlement
+	(*Digest)(nil),                // 13: warifu.v1.Digest
+	(*Completion)(nil),            // 14: warifu.v1.Completion
+	(*StoredResult)(nil),          // 15: warifu.v1.StoredResult
+	(*ClaimRequest)(nil),          // 16: warifu.v1.ClaimRequest
+	(*StepReport)(nil),            // 17: warifu.v1.StepReport
+	(*Step)(nil),                  // 18: warifu.v1.Step
+	(*Gate)(nil),                  // 19: warifu.v1.Gate
+	(*Progress)(nil),              // 20: warifu.v1.Progress
+	(*Grant)(nil),                 // 21: warifu.v1.Grant
+	(*Doubt)(nil),                 // 22: warifu.v1.Doubt
+	(*ClaimResponse)(nil),         // 23: warifu.v1.ClaimResponse
+	(*BatchClaimRequest)(nil),     // 24: warifu.v1.BatchClaimRequest
+	(*BatchClaimResult)(nil),      // 25: warifu.v1.BatchClaimResult
+	(*BatchClaimResponse)(nil),    // 26: warifu.v1.BatchClaimResponse
+	(*CompleteRequest)(nil),       // 27: warifu.v1.CompleteRequest
+	(*CompleteResponse)(nil),      // 28: warifu.v1.CompleteResponse
+	(*BatchCompleteRequest)(nil),  // 29: warifu.v1.BatchCompleteRequest
+	(*BatchCompleteResult)(nil),   // 30: warifu.v1.BatchCompleteResult
+	(*BatchCompleteResponse)(nil), // 31: warifu.v1.BatchCompleteResponse
+	(*ExtendItem)(nil),            // 32: warifu.v1.ExtendItem
+	(*ExtendRequest)(nil),         // 33: warifu.v1.ExtendRequest
+	(*ExtendAnswer)(nil),          // 34: warifu.v1.ExtendAnswer
+	(*ExtendResult)(nil),          // 35: warifu.v1.ExtendResult
+	(*ExtendResponse)(nil),        // 36: warifu.v1.ExtendResponse
+	(*ReleaseRequest)(nil),        // 37: warifu.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 38: warifu.v1.ReleaseResponse
+	(*Failure)(nil),               // 39: warifu.v1.Failure
+	(*SaveItem)(nil),              // 40: warifu.v1.SaveItem
+	(*SaveRequest)(nil),           // 41: warifu.v1.SaveRequest
+	(*SaveAnswer)(nil),            // 42: warifu.v1.SaveAnswer
+	(*SaveResult)(nil),            // 43: warifu.v1.SaveResult
+	(*SaveResponse)(nil),          // 44: warifu.v1.SaveResponse
+	(*ReconcileItem)(nil),         // 45: warifu.v1.ReconcileItem
+	(*ReconcileRequest)(nil),      // 46: warifu.v1.ReconcileRequest
+	(*ReconcileAnswer)(nil),       // 47: warifu.v1.ReconcileAnswer
+	(*ReconcileResult)(nil),       // 48: warifu.v1.ReconcileResult
+	(*ReconcileResponse)(nil),     // 49: warifu.v1.ReconcileResponse
+	(*LookupRequest)(nil),         // 50: warifu.v1.LookupRequest
+	(*ClaimRecord)(nil),           // 51: warifu.v1.ClaimRecord
+	(*LookupResponse)(nil),        // 52: warifu.v1.LookupResponse
+	(*GetPolicyRequest)(nil),      // 53: warifu.v1.GetPolicyRequest
+	(*Policy)(nil),                // 54: warifu.v1.Policy
+	(*GetPolicyResponse)(nil),     // 55: warifu.v1.GetPolicyResponse
+	nil,                           // 56: warifu.v1.Completion.MetadataEntry
+	nil,                           // 57: warifu.v1.StoredResult.MetadataEntry
+	(*timestamppb.Timestamp)(nil), // 58: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 59: google.protobuf.Duration
+	(*ItemError)(nil),             // 60: warifu.v1.ItemError
 }
 var file_warifu_v1_claim_proto_depIdxs = []int32{
 	2,   // 0: warifu.v1.Completion.outcome:type_name -> warifu.v1.Outcome
-	52,  // 1: warifu.v1.Completion.metadata:type_name -> warifu.v1.Completion.MetadataEntry
+	56,  // 1: warifu.v1.Completion.metadata:type_name -> warifu.v1.Completion.MetadataEntry
 	3,   // 2: warifu.v1.Completion.result_omitted:type_name -> warifu.v1.ResultOmitted
 	2,   // 3: warifu.v1.StoredResult.outcome:type_name -> warifu.v1.Outcome
-	53,  // 4: warifu.v1.StoredResult.metadata:type_name -> warifu.v1.StoredResult.MetadataEntry
+	57,  // 4: warifu.v1.StoredResult.metadata:type_name -> warifu.v1.StoredResult.MetadataEntry
 	3,   // 5: warifu.v1.StoredResult.result_omitted:type_name -> warifu.v1.ResultOmitted
-	54,  // 6: warifu.v1.StoredResult.completed_at:type_name -> google.protobuf.Timestamp
-	11,  // 7: warifu.v1.ClaimRequest.digests:type_name -> warifu.v1.Digest
-	54,  // 8: warifu.v1.ClaimRequest.event_time:type_name -> google.protobuf.Timestamp
-	55,  // 9: warifu.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
-	55,  // 10: warifu.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	12,  // 11: warifu.v1.ClaimRequest.record:type_name -> warifu.v1.Completion
+	58,  // 6: warifu.v1.StoredResult.completed_at:type_name -> google.protobuf.Timestamp
+	13,  // 7: warifu.v1.ClaimRequest.digests:type_name -> warifu.v1.Digest
+	58,  // 8: warifu.v1.ClaimRequest.event_time:type_name -> google.protobuf.Timestamp
+	59,  // 9: warifu.v1.ClaimRequest.lease:type_name -> google.protobuf.Duration
+	59,  // 10: warifu.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	14,  // 11: warifu.v1.ClaimRequest.record:type_name -> warifu.v1.Completion
 	7,   // 12: warifu.v1.ClaimRequest.on_unavailable:type_name -> warifu.v1.OnUnavailable
-	55,  // 13: warifu.v1.ClaimRequest.redelivery_window:type_name -> google.protobuf.Duration
-	15,  // 14: warifu.v1.ClaimRequest.gate:type_name -> warifu.v1.Gate
-	55,  // 15: warifu.v1.Progress.age:type_name -> google.protobuf.Duration
-	55,  // 16: warifu.v1.Progress.due_in:type_name -> google.protobuf.Duration
-	1,   // 17: warifu.v1.Grant.takeover:type_name -> warifu.v1.Takeover
-	55,  // 18: warifu.v1.Grant.lease_remaining:type_name -> google.protobuf.Duration
-	55,  // 19: warifu.v1.Grant.waited:type_name -> google.protobuf.Duration
-	55,  // 20: warifu.v1.Doubt.age:type_name -> google.protobuf.Duration
-	0,   // 21: warifu.v1.ClaimResponse.decision:type_name -> warifu.v1.Decision
-	17,  // 22: warifu.v1.ClaimResponse.grant:type_name -> warifu.v1.Grant
-	13,  // 23: warifu.v1.ClaimResponse.result:type_name -> warifu.v1.StoredResult
-	55,  // 24: warifu.v1.ClaimResponse.retry_after:type_name -> google.protobuf.Duration
-	54,  // 25: warifu.v1.ClaimResponse.expires_at:type_name -> google.protobuf.Timestamp
-	18,  // 26: warifu.v1.ClaimResponse.doubt:type_name -> warifu.v1.Doubt
-	16,  // 27: warifu.v1.ClaimResponse.progress:type_name -> warifu.v1.Progress
-	14,  // 28: warifu.v1.BatchClaimRequest.items:type_name -> warifu.v1.ClaimRequest
-	19,  // 29: warifu.v1.BatchClaimResult.claim:type_name -> warifu.v1.ClaimResponse
-	56,  // 30: warifu.v1.BatchClaimResult.error:type_name -> warifu.v1.ItemError
-	21,  // 31: warifu.v1.BatchClaimResponse.results:type_name -> warifu.v1.BatchClaimResult
-	12,  // 32: warifu.v1.CompleteRequest.completion:type_name -> warifu.v1.Completion
-	5,   // 33: warifu.v1.CompleteResponse.status:type_name -> warifu.v1.Status
-	4,   // 34: warifu.v1.CompleteResponse.state:type_name -> warifu.v1.State
-	54,  // 35: warifu.v1.CompleteResponse.expires_at:type_name -> google.protobuf.Timestamp
-	23,  // 36: warifu.v1.BatchCompleteRequest.items:type_name -> warifu.v1.CompleteRequest
-	24,  // 37: warifu.v1.BatchCompleteResult.complete:type_name -> warifu.v1.CompleteResponse
-	56,  // 38: warifu.v1.BatchCompleteResult.error:type_name -> warifu.v1.ItemError
-	26,  // 39: warifu.v1.BatchCompleteResponse.results:type_name -> warifu.v1.BatchCompleteResult
-	55,  // 40: warifu.v1.ExtendItem.lease:type_name -> google.protobuf.Duration
-	28,  // 41: warifu.v1.ExtendRequest.items:type_name -> warifu.v1.ExtendItem
-	5,   // 42: warifu.v1.ExtendAnswer.status:type_name -> warifu.v1.Status
-	4,   // 43: warifu.v1.ExtendAnswer.state:type_name -> warifu.v1.State
-	55,  // 44: warifu.v1.ExtendAnswer.lease_remaining:type_name -> google.protobuf.Duration
-	30,  // 45: warifu.v1.ExtendResult.extend:type_name -> warifu.v1.ExtendAnswer
-	56,  // 46: warifu.v1.ExtendResult.error:type_name -> warifu.v1.ItemError
-	31,  // 47: warifu.v1.ExtendResponse.results:type_name -> warifu.v1.ExtendResult
-	5,   // 48: warifu.v1.ReleaseResponse.status:type_name -> warifu.v1.Status
-	4,   // 49: warifu.v1.ReleaseResponse.state:type_name -> warifu.v1.State
-	55,  // 50: warifu.v1.Failure.due_in:type_name -> google.protobuf.Duration
-	35,  // 51: warifu.v1.SaveItem.failure:type_name -> warifu.v1.Failure
-	36,  // 52: warifu.v1.SaveRequest.items:type_name -> warifu.v1.SaveItem
-	5,   // 53: warifu.v1.SaveAnswer.status:type_name -> warifu.v1.Status
-	4,   // 54: warifu.v1.SaveAnswer.state:type_name -> warifu.v1.State
-	38,  // 55: warifu.v1.SaveResult.save:type_name -> warifu.v1.SaveAnswer
-	56,  // 56: warifu.v1.SaveResult.error:type_name -> warifu.v1.ItemError
-	39,  // 57: warifu.v1.SaveResponse.results:type_name -> warifu.v1.SaveResult
-	11,  // 58: warifu.v1.ReconcileItem.digests:type_name -> warifu.v1.Digest
-	9,   // 59: warifu.v1.ReconcileItem.evidence:type_name -> warifu.v1.Evidence
-	54,  // 60: warifu.v1.ReconcileItem.ran_at:type_name -> google.protobuf.Timestamp
-	12,  // 61: warifu.v1.ReconcileItem.completion:type_name -> warifu.v1.Completion
-	41,  // 62: warifu.v1.ReconcileRequest.items:type_name -> warifu.v1.ReconcileItem
-	10,  // 63: warifu.v1.ReconcileAnswer.settlement:type_name -> warifu.v1.Settlement
-	4,   // 64: warifu.v1.ReconcileAnswer.state:type_name -> warifu.v1.State
-	43,  // 65: warifu.v1.ReconcileResult.reconcile:type_name -> warifu.v1.ReconcileAnswer
-	56,  // 66: warifu.v1.ReconcileResult.error:type_name -> warifu.v1.ItemError
-	44,  // 67: warifu.v1.ReconcileResponse.results:type_name -> warifu.v1.ReconcileResult
-	4,   // 68: warifu.v1.ClaimRecord.state:type_name -> warifu.v1.State
-	1,   // 69: warifu.v1.ClaimRecord.takeover:type_name -> warifu.v1.Takeover
-	54,  // 70: warifu.v1.ClaimRecord.claimed_at:type_name -> google.protobuf.Timestamp
-	54,  // 71: warifu.v1.ClaimRecord.granted_at:type_name -> google.protobuf.Timestamp
-	54,  // 72: warifu.v1.ClaimRecord.lease_until:type_name -> google.protobuf.Timestamp
-	54,  // 73: warifu.v1.ClaimRecord.expires_at:type_name -> google.protobuf.Timestamp
-	54,  // 74: warifu.v1.ClaimRecord.event_time:type_name -> google.protobuf.Timestamp
-	13,  // 75: warifu.v1.ClaimRecord.result:type_name -> warifu.v1.StoredResult
-	6,   // 76: warifu.v1.ClaimRecord.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
-	16,  // 77: warifu.v1.ClaimRecord.progress:type_name -> warifu.v1.Progress
-	47,  // 78: warifu.v1.LookupResponse.record:type_name -> warifu.v1.ClaimRecord
-	6,   // 79: warifu.v1.Policy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
-	7,   // 80: warifu.v1.Policy.on_unavailable:type_name -> warifu.v1.OnUnavailable
-	55,  // 81: warifu.v1.Policy.redelivery_window:type_name -> google.protobuf.Duration
-	55,  // 82: warifu.v1.Policy.retention:type_name -> google.protobuf.Duration
-	55,  // 83: warifu.v1.Policy.lease_default:type_name -> google.protobuf.Duration
-	55,  // 84: warifu.v1.Policy.lease_max:type_name -> google.protobuf.Duration
-	55,  // 85: warifu.v1.Policy.hold_max:type_name -> google.protobuf.Duration
-	8,   // 86: warifu.v1.Policy.on_too_old:type_name -> warifu.v1.OnTooOld
-	50,  // 87: warifu.v1.GetPolicyResponse.policy:type_name -> warifu.v1.Policy
-	55,  // 88: warifu.v1.GetPolicyResponse.refresh_after:type_name -> google.protobuf.Duration
-	55,  // 89: warifu.v1.GetPolicyResponse.redelivery_window_max:type_name -> google.protobuf.Duration
-	14,  // 90: warifu.v1.ClaimService.Claim:input_type -> warifu.v1.ClaimRequest
-	20,  // 91: warifu.v1.ClaimService.BatchClaim:input_type -> warifu.v1.BatchClaimRequest
-	23,  // 92: warifu.v1.ClaimService.Complete:input_type -> warifu.v1.CompleteRequest
-	25,  // 93: warifu.v1.ClaimService.BatchComplete:input_type -> warifu.v1.BatchCompleteRequest
-	29,  // 94: warifu.v1.ClaimService.Extend:input_type -> warifu.v1.ExtendRequest
-	33,  // 95: warifu.v1.ClaimService.Release:input_type -> warifu.v1.ReleaseRequest
-	37,  // 96: warifu.v1.ClaimService.Save:input_type -> warifu.v1.SaveRequest
-	42,  // 97: warifu.v1.ClaimService.Reconcile:input_type -> warifu.v1.ReconcileRequest
-	46,  // 98: warifu.v1.ClaimService.Lookup:input_type -> warifu.v1.LookupRequest
-	49,  // 99: warifu.v1.ClaimService.GetPolicy:input_type -> warifu.v1.GetPolicyRequest
-	19,  // 100: warifu.v1.ClaimService.Claim:output_type -> warifu.v1.ClaimResponse
-	22,  // 101: warifu.v1.ClaimService.BatchClaim:output_type -> warifu.v1.BatchClaimResponse
-	24,  // 102: warifu.v1.ClaimService.Complete:output_type -> warifu.v1.CompleteResponse
-	27,  // 103: warifu.v1.ClaimService.BatchComplete:output_type -> warifu.v1.BatchCompleteResponse
-	32,  // 104: warifu.v1.ClaimService.Extend:output_type -> warifu.v1.ExtendResponse
-	34,  // 105: warifu.v1.ClaimService.Release:output_type -> warifu.v1.ReleaseResponse
-	40,  // 106: warifu.v1.ClaimService.Save:output_type -> warifu.v1.SaveResponse
-	45,  // 107: warifu.v1.ClaimService.Reconcile:output_type -> warifu.v1.ReconcileResponse
-	48,  // 108: warifu.v1.ClaimService.Lookup:output_type -> warifu.v1.LookupResponse
-	51,  // 109: warifu.v1.ClaimService.GetPolicy:output_type -> warifu.v1.GetPolicyResponse
-	100, // [100:110] is the sub-list for method output_type
-	90,  // [90:100] is the sub-list for method input_type
-	90,  // [90:90] is the sub-list for extension type_name
-	90,  // [90:90] is the sub-list for extension extendee
-	0,   // [0:90] is the sub-list for field type_name
+	59,  // 13: warifu.v1.ClaimRequest.redelivery_window:type_name -> google.protobuf.Duration
+	19,  // 14: warifu.v1.ClaimRequest.gate:type_name -> warifu.v1.Gate
+	17,  // 15: warifu.v1.ClaimRequest.recovered_steps:type_name -> warifu.v1.StepReport
+	9,   // 16: warifu.v1.StepReport.status:type_name -> warifu.v1.StepStatus
+	3,   // 17: warifu.v1.StepReport.result_omitted:type_name -> warifu.v1.ResultOmitted
+	9,   // 18: warifu.v1.Step.status:type_name -> warifu.v1.StepStatus
+	3,   // 19: warifu.v1.Step.result_omitted:type_name -> warifu.v1.ResultOmitted
+	58,  // 20: warifu.v1.Step.saved_at:type_name -> google.protobuf.Timestamp
+	10,  // 21: warifu.v1.Step.source:type_name -> warifu.v1.StepSource
+	59,  // 22: warifu.v1.Progress.age:type_name -> google.protobuf.Duration
+	59,  // 23: warifu.v1.Progress.due_in:type_name -> google.protobuf.Duration
+	1,   // 24: warifu.v1.Grant.takeover:type_name -> warifu.v1.Takeover
+	59,  // 25: warifu.v1.Grant.lease_remaining:type_name -> google.protobuf.Duration
+	59,  // 26: warifu.v1.Grant.waited:type_name -> google.protobuf.Duration
+	59,  // 27: warifu.v1.Doubt.age:type_name -> google.protobuf.Duration
+	0,   // 28: warifu.v1.ClaimResponse.decision:type_name -> warifu.v1.Decision
+	21,  // 29: warifu.v1.ClaimResponse.grant:type_name -> warifu.v1.Grant
+	15,  // 30: warifu.v1.ClaimResponse.result:type_name -> warifu.v1.StoredResult
+	59,  // 31: warifu.v1.ClaimResponse.retry_after:type_name -> google.protobuf.Duration
+	58,  // 32: warifu.v1.ClaimResponse.expires_at:type_name -> google.protobuf.Timestamp
+	22,  // 33: warifu.v1.ClaimResponse.doubt:type_name -> warifu.v1.Doubt
+	20,  // 34: warifu.v1.ClaimResponse.progress:type_name -> warifu.v1.Progress
+	18,  // 35: warifu.v1.ClaimResponse.steps:type_name -> warifu.v1.Step
+	16,  // 36: warifu.v1.BatchClaimRequest.items:type_name -> warifu.v1.ClaimRequest
+	23,  // 37: warifu.v1.BatchClaimResult.claim:type_name -> warifu.v1.ClaimResponse
+	60,  // 38: warifu.v1.BatchClaimResult.error:type_name -> warifu.v1.ItemError
+	25,  // 39: warifu.v1.BatchClaimResponse.results:type_name -> warifu.v1.BatchClaimResult
+	14,  // 40: warifu.v1.CompleteRequest.completion:type_name -> warifu.v1.Completion
+	5,   // 41: warifu.v1.CompleteResponse.status:type_name -> warifu.v1.Status
+	4,   // 42: warifu.v1.CompleteResponse.state:type_name -> warifu.v1.State
+	58,  // 43: warifu.v1.CompleteResponse.expires_at:type_name -> google.protobuf.Timestamp
+	27,  // 44: warifu.v1.BatchCompleteRequest.items:type_name -> warifu.v1.CompleteRequest
+	28,  // 45: warifu.v1.BatchCompleteResult.complete:type_name -> warifu.v1.CompleteResponse
+	60,  // 46: warifu.v1.BatchCompleteResult.error:type_name -> warifu.v1.ItemError
+	30,  // 47: warifu.v1.BatchCompleteResponse.results:type_name -> warifu.v1.BatchCompleteResult
+	59,  // 48: warifu.v1.ExtendItem.lease:type_name -> google.protobuf.Duration
+	32,  // 49: warifu.v1.ExtendRequest.items:type_name -> warifu.v1.ExtendItem
+	5,   // 50: warifu.v1.ExtendAnswer.status:type_name -> warifu.v1.Status
+	4,   // 51: warifu.v1.ExtendAnswer.state:type_name -> warifu.v1.State
+	59,  // 52: warifu.v1.ExtendAnswer.lease_remaining:type_name -> google.protobuf.Duration
+	34,  // 53: warifu.v1.ExtendResult.extend:type_name -> warifu.v1.ExtendAnswer
+	60,  // 54: warifu.v1.ExtendResult.error:type_name -> warifu.v1.ItemError
+	35,  // 55: warifu.v1.ExtendResponse.results:type_name -> warifu.v1.ExtendResult
+	5,   // 56: warifu.v1.ReleaseResponse.status:type_name -> warifu.v1.Status
+	4,   // 57: warifu.v1.ReleaseResponse.state:type_name -> warifu.v1.State
+	59,  // 58: warifu.v1.Failure.due_in:type_name -> google.protobuf.Duration
+	39,  // 59: warifu.v1.SaveItem.failure:type_name -> warifu.v1.Failure
+	17,  // 60: warifu.v1.SaveItem.steps:type_name -> warifu.v1.StepReport
+	40,  // 61: warifu.v1.SaveRequest.items:type_name -> warifu.v1.SaveItem
+	5,   // 62: warifu.v1.SaveAnswer.status:type_name -> warifu.v1.Status
+	4,   // 63: warifu.v1.SaveAnswer.state:type_name -> warifu.v1.State
+	42,  // 64: warifu.v1.SaveResult.save:type_name -> warifu.v1.SaveAnswer
+	60,  // 65: warifu.v1.SaveResult.error:type_name -> warifu.v1.ItemError
+	43,  // 66: warifu.v1.SaveResponse.results:type_name -> warifu.v1.SaveResult
+	13,  // 67: warifu.v1.ReconcileItem.digests:type_name -> warifu.v1.Digest
+	11,  // 68: warifu.v1.ReconcileItem.evidence:type_name -> warifu.v1.Evidence
+	58,  // 69: warifu.v1.ReconcileItem.ran_at:type_name -> google.protobuf.Timestamp
+	14,  // 70: warifu.v1.ReconcileItem.completion:type_name -> warifu.v1.Completion
+	45,  // 71: warifu.v1.ReconcileRequest.items:type_name -> warifu.v1.ReconcileItem
+	12,  // 72: warifu.v1.ReconcileAnswer.settlement:type_name -> warifu.v1.Settlement
+	4,   // 73: warifu.v1.ReconcileAnswer.state:type_name -> warifu.v1.State
+	47,  // 74: warifu.v1.ReconcileResult.reconcile:type_name -> warifu.v1.ReconcileAnswer
+	60,  // 75: warifu.v1.ReconcileResult.error:type_name -> warifu.v1.ItemError
+	48,  // 76: warifu.v1.ReconcileResponse.results:type_name -> warifu.v1.ReconcileResult
+	4,   // 77: warifu.v1.ClaimRecord.state:type_name -> warifu.v1.State
+	1,   // 78: warifu.v1.ClaimRecord.takeover:type_name -> warifu.v1.Takeover
+	58,  // 79: warifu.v1.ClaimRecord.claimed_at:type_name -> google.protobuf.Timestamp
+	58,  // 80: warifu.v1.ClaimRecord.granted_at:type_name -> google.protobuf.Timestamp
+	58,  // 81: warifu.v1.ClaimRecord.lease_until:type_name -> google.protobuf.Timestamp
+	58,  // 82: warifu.v1.ClaimRecord.expires_at:type_name -> google.protobuf.Timestamp
+	58,  // 83: warifu.v1.ClaimRecord.event_time:type_name -> google.protobuf.Timestamp
+	15,  // 84: warifu.v1.ClaimRecord.result:type_name -> warifu.v1.StoredResult
+	6,   // 85: warifu.v1.ClaimRecord.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
+	20,  // 86: warifu.v1.ClaimRecord.progress:type_name -> warifu.v1.Progress
+	18,  // 87: warifu.v1.ClaimRecord.steps:type_name -> warifu.v1.Step
+	51,  // 88: warifu.v1.LookupResponse.record:type_name -> warifu.v1.ClaimRecord
+	6,   // 89: warifu.v1.Policy.on_lease_loss:type_name -> warifu.v1.OnLeaseLoss
+	7,   // 90: warifu.v1.Policy.on_unavailable:type_name -> warifu.v1.OnUnavailable
+	59,  // 91: warifu.v1.Policy.redelivery_window:type_name -> google.protobuf.Duration
+	59,  // 92: warifu.v1.Policy.retention:type_name -> google.protobuf.Duration
+	59,  // 93: warifu.v1.Policy.lease_default:type_name -> google.protobuf.Duration
+	59,  // 94: warifu.v1.Policy.lease_max:type_name -> google.protobuf.Duration
+	59,  // 95: warifu.v1.Policy.hold_max:type_name -> google.protobuf.Duration
+	8,   // 96: warifu.v1.Policy.on_too_old:type_name -> warifu.v1.OnTooOld
+	54,  // 97: warifu.v1.GetPolicyResponse.policy:type_name -> warifu.v1.Policy
+	59,  // 98: warifu.v1.GetPolicyResponse.refresh_after:type_name -> google.protobuf.Duration
+	59,  // 99: warifu.v1.GetPolicyResponse.redelivery_window_max:type_name -> google.protobuf.Duration
+	16,  // 100: warifu.v1.ClaimService.Claim:input_type -> warifu.v1.ClaimRequest
+	24,  // 101: warifu.v1.ClaimService.BatchClaim:input_type -> warifu.v1.BatchClaimRequest
+	27,  // 102: warifu.v1.ClaimService.Complete:input_type -> warifu.v1.CompleteRequest
+	29,  // 103: warifu.v1.ClaimService.BatchComplete:input_type -> warifu.v1.BatchCompleteRequest
+	33,  // 104: warifu.v1.ClaimService.Extend:input_type -> warifu.v1.ExtendRequest
+	37,  // 105: warifu.v1.ClaimService.Release:input_type -> warifu.v1.ReleaseRequest
+	41,  // 106: warifu.v1.ClaimService.Save:input_type -> warifu.v1.SaveRequest
+	46,  // 107: warifu.v1.ClaimService.Reconcile:input_type -> warifu.v1.ReconcileRequest
+	50,  // 108: warifu.v1.ClaimService.Lookup:input_type -> warifu.v1.LookupRequest
+	53,  // 109: warifu.v1.ClaimService.GetPolicy:input_type -> warifu.v1.GetPolicyRequest
+	23,  // 110: warifu.v1.ClaimService.Claim:output_type -> warifu.v1.ClaimResponse
+	26,  // 111: warifu.v1.ClaimService.BatchClaim:output_type -> warifu.v1.BatchClaimResponse
+	28,  // 112: warifu.v1.ClaimService.Complete:output_type -> warifu.v1.CompleteResponse
+	31,  // 113: warifu.v1.ClaimService.BatchComplete:output_type -> warifu.v1.BatchCompleteResponse
+	36,  // 114: warifu.v1.ClaimService.Extend:output_type -> warifu.v1.ExtendResponse
+	38,  // 115: warifu.v1.ClaimService.Release:output_type -> warifu.v1.ReleaseResponse
+	44,  // 116: warifu.v1.ClaimService.Save:output_type -> warifu.v1.SaveResponse
+	49,  // 117: warifu.v1.ClaimService.Reconcile:output_type -> warifu.v1.ReconcileResponse
+	52,  // 118: warifu.v1.ClaimService.Lookup:output_type -> warifu.v1.LookupResponse
+	55,  // 119: warifu.v1.ClaimService.GetPolicy:output_type -> warifu.v1.GetPolicyResponse
+	110, // [110:120] is the sub-list for method output_type
+	100, // [100:110] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_warifu_v1_claim_proto_init() }
@@ -4600,26 +4989,26 @@ func file_warifu_v1_claim_proto_init() {
 	}
 	file_warifu_v1_error_proto_init()
 	file_warifu_v1_claim_proto_msgTypes[3].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[8].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[10].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[10].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[12].OneofWrappers = []any{
 		(*BatchClaimResult_Claim)(nil),
 		(*BatchClaimResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[13].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[15].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[15].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[17].OneofWrappers = []any{
 		(*BatchCompleteResult_Complete)(nil),
 		(*BatchCompleteResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[17].OneofWrappers = []any{}
-	file_warifu_v1_claim_proto_msgTypes[20].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[19].OneofWrappers = []any{}
+	file_warifu_v1_claim_proto_msgTypes[22].OneofWrappers = []any{
 		(*ExtendResult_Extend)(nil),
 		(*ExtendResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[28].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[30].OneofWrappers = []any{
 		(*SaveResult_Save)(nil),
 		(*SaveResult_Error)(nil),
 	}
-	file_warifu_v1_claim_proto_msgTypes[33].OneofWrappers = []any{
+	file_warifu_v1_claim_proto_msgTypes[35].OneofWrappers = []any{
 		(*ReconcileResult_Reconcile)(nil),
 		(*ReconcileResult_Error)(nil),
 	}
@@ -4628,8 +5017,8 @@ func file_warifu_v1_claim_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_warifu_v1_claim_proto_rawDesc), len(file_warifu_v1_claim_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   43,
+			NumEnums:      13,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

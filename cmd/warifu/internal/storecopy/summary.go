@@ -93,6 +93,7 @@ func appendRecord(b []byte, r *claim.Record) []byte {
 	b = codec.AppendBytes(codec.AppendBytes(b, r.Key.Consumer), r.Key.EventID)
 	b = codec.AppendDigests(append(b, r.AttemptID[:]...), r.Digests)
 	b = codec.AppendBytes(codec.AppendBytes(b, r.History), r.Progress)
+	b = append(codec.AppendBytes(codec.AppendBytes(b, r.Steps), r.StepResults), byte(r.StepState))
 	if c := r.Completion; c != nil {
 		b = append(append(b, byte(c.Outcome), byte(c.Omitted)), c.Sum[:]...)
 		b = codec.AppendBytes(codec.AppendMetadata(codec.AppendBytes(b, c.ContentType), c.Metadata), c.Body)

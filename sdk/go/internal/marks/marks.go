@@ -13,6 +13,15 @@ type RetryableError struct{ Err error }
 func (e *RetryableError) Error() string { return e.Err.Error() }
 func (e *RetryableError) Unwrap() error { return e.Err }
 
+// UnavailableError marks an error, within a [RetryableError], as an outage of something that the handler needs.
+type UnavailableError struct{ Err error }
+
+func (e UnavailableError) Error() string { return e.Err.Error() }
+func (e UnavailableError) Unwrap() error { return e.Err }
+
+// ReasonStepOpen is the reason of the error for a handler that has left a held step open.
+const ReasonStepOpen = "STEP_OPEN"
+
 // ScopedError wraps the error of a call that ran a handler, to confine its marks to that call's
 // event. errors.Is and errors.As see through it, but [Find] does not.
 type ScopedError struct {

@@ -43,6 +43,8 @@ type Failure struct {
 	Note   string
 	// Release means that the attempt had no effect.
 	Release bool
+	// Steps are the attempt's unconfirmed reports, which are saved first.
+	Steps []Step
 }
 
 // DueIn returns the time that is left until the next run.

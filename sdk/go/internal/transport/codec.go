@@ -87,6 +87,12 @@ func validText(m vtMessage) bool {
 				return false
 			}
 		}
+	case *warifuv1.SaveResponse:
+		for _, r := range m.GetResults() {
+			if !validEcho(r.GetSave()) || !validError(r.GetError()) {
+				return false
+			}
+		}
 	case *warifuv1.ClaimResponse:
 		return validClaim(m)
 	default: // leave other messages to the standard decoder
@@ -104,8 +110,14 @@ func validEcho(m interface {
 
 func validClaim(m *warifuv1.ClaimResponse) bool {
 	stored := m.GetResult()
-	if !validEcho(m) || !utf8.ValidString(m.GetGrant().GetAttemptId()) || !utf8.ValidString(stored.GetContentType()) {
+	if !validEcho(m) || !utf8.ValidString(m.GetGrant().GetAttemptId()) || !utf8.ValidString(stored.GetContentType()) ||
+		!utf8.ValidString(m.GetRecordConsumer()) {
 		return false
+	}
+	for _, step := range m.GetSteps() {
+		if !utf8.ValidString(step.GetName()) {
+			return false
+		}
 	}
 	for name, value := range stored.GetMetadata() {
 		if !utf8.ValidString(name) || !utf8.ValidString(value) {

@@ -153,10 +153,11 @@ type ClaimServiceClient interface {
 	BatchComplete(context.Context, *v1.BatchCompleteRequest) (*v1.BatchCompleteResponse, error)
 	// Extend renews the unexpired leases of up to 500 attempts.
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
-	// Release gives up a grant without storing an outcome. The next claim is granted.
+	// Release gives up a grant without storing an outcome. The next claim is granted. While a
+	// step is open, it puts the event in doubt instead.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Save stores the progress of up to 500 attempts. It is accepted after the lease has
-	// expired too, until the event is granted again, completed or forgotten.
+	// Save stores the steps or the failure of up to 500 attempts. Only the start of a step needs
+	// an unexpired lease. The rest is accepted until the event is granted again, completed or forgotten.
 	Save(context.Context, *v1.SaveRequest) (*v1.SaveResponse, error)
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs
@@ -191,10 +192,11 @@ type ClaimServiceHandler interface {
 	BatchComplete(context.Context, *v1.BatchCompleteRequest) (*v1.BatchCompleteResponse, error)
 	// Extend renews the unexpired leases of up to 500 attempts.
 	Extend(context.Context, *v1.ExtendRequest) (*v1.ExtendResponse, error)
-	// Release gives up a grant without storing an outcome. The next claim is granted.
+	// Release gives up a grant without storing an outcome. The next claim is granted. While a
+	// step is open, it puts the event in doubt instead.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Save stores the progress of up to 500 attempts. It is accepted after the lease has
-	// expired too, until the event is granted again, completed or forgotten.
+	// Save stores the steps or the failure of up to 500 attempts. Only the start of a step needs
+	// an unexpired lease. The rest is accepted until the event is granted again, completed or forgotten.
 	Save(context.Context, *v1.SaveRequest) (*v1.SaveResponse, error)
 	// Reconcile reports runs that happened, or may have happened, without a grant.
 	// Clients journal these runs while they fail open. A request holds up to 500 runs

@@ -24,7 +24,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim.proto.
  */
 export const file_warifu_v1_claim: GenFile = /*@__PURE__*/
-  fileDesc(/*@__PURE__*/ btoa("\x0a\x15warifu\x2fv1\x2fclaim.proto\x12\x09warifu.v1\x22\x27\x0a\x06Digest\x12\x0e\x0a\x06scheme\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x0c\x22\x88\x02\x0a\x0aCompletion\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x125\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x23.warifu.v1.Completion.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x12\x15\x0a\x0dresult_sha256\x18\x06 \x01\x28\x0c\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xa7\x02\x0a\x0cStoredResult\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x127\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x25.warifu.v1.StoredResult.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x120\x0a\x0ccompleted_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\x91\x05\x0a\x0cClaimRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x123\x0a\x0aevent_time\x18\x05 \x01\x28\x0b2\x1a.google.protobuf.TimestampH\x00\x88\x01\x01\x12\x2d\x0a\x05lease\x18\x06 \x01\x28\x0b2\x19.google.protobuf.DurationH\x01\x88\x01\x01\x12\x2c\x0a\x04wait\x18\x07 \x01\x28\x0b2\x19.google.protobuf.DurationH\x02\x88\x01\x01\x12\x25\x0a\x06record\x18\x08 \x01\x28\x0b2\x15.warifu.v1.Completion\x120\x0a\x0eon_unavailable\x18\x09 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x12\x16\x0a\x0ehistory_worker\x18\x0a \x01\x28\x09\x12\x18\x0a\x10history_trace_id\x18\x0b \x01\x28\x09\x12\x19\x0a\x11history_operation\x18\x0c \x01\x28\x09\x12\x19\x0a\x11history_reference\x18\x0d \x01\x28\x09\x12\x15\x0a\x0drecover_fence\x18\x0e \x01\x28\x03\x12\x10\x0a\x08observed\x18\x0f \x01\x28\x08\x12\x17\x0a\x0fhas_alternative\x18\x10 \x01\x28\x08\x129\x0a\x11redelivery_window\x18\x11 \x01\x28\x0b2\x19.google.protobuf.DurationH\x03\x88\x01\x01\x12\x1d\x0a\x04gate\x18\x12 \x01\x28\x0b2\x0f.warifu.v1.GateB\x0d\x0a\x0b_event_timeB\x08\x0a\x06_leaseB\x07\x0a\x05_waitB\x14\x0a\x12_redelivery_window\x22F\x0a\x04Gate\x12\x13\x0a\x0bcrashes_max\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07restart\x18\x02 \x01\x28\x08\x12\x18\x0a\x10expected_attempt\x18\x03 \x01\x28\x0d\x22\x9f\x01\x0a\x08Progress\x12\x0f\x0a\x07crashes\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x29\x0a\x06due_in\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08given_up\x18\x05 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x06 \x01\x28\x0c\x22\xd3\x01\x0a\x05Grant\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x25\x0a\x08takeover\x18\x03 \x01\x28\x0e2\x13.warifu.v1.Takeover\x122\x0a\x0flease_remaining\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08recorded\x18\x05 \x01\x28\x08\x12\x12\x0a\x0aattempt_id\x18\x06 \x01\x28\x09\x12\x29\x0a\x06waited\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x22O\x0a\x05Doubt\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x22\x9f\x03\x0a\x0dClaimResponse\x12\x25\x0a\x08decision\x18\x01 \x01\x28\x0e2\x13.warifu.v1.Decision\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05grant\x18\x06 \x01\x28\x0b2\x10.warifu.v1.Grant\x12\x27\x0a\x06result\x18\x07 \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x13\x0a\x0bown_attempt\x18\x08 \x01\x28\x08\x12.\x0a\x0bretry_after\x18\x09 \x01\x28\x0b2\x19.google.protobuf.Duration\x12.\x0a\x0aexpires_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x1f\x0a\x05doubt\x18\x0b \x01\x28\x0b2\x10.warifu.v1.Doubt\x12\x25\x0a\x08progress\x18\x0c \x01\x28\x0b2\x13.warifu.v1.ProgressB\x0b\x0a\x09_accepted\x22\x3b\x0a\x11BatchClaimRequest\x12\x26\x0a\x05items\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ClaimRequest\x22n\x0a\x10BatchClaimResult\x12\x29\x0a\x05claim\x18\x01 \x01\x28\x0b2\x18.warifu.v1.ClaimResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22B\x0a\x12BatchClaimResponse\x12\x2c\x0a\x07results\x18\x01 \x03\x28\x0b2\x1b.warifu.v1.BatchClaimResult\x22\x83\x01\x0a\x0fCompleteRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x29\x0a\x0acompletion\x18\x05 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\xe8\x01\x0a\x10CompleteResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x06 \x01\x28\x0e2\x10.warifu.v1.State\x12.\x0a\x0aexpires_at\x18\x07 \x01\x28\x0b2\x1a.google.protobuf.TimestampB\x0b\x0a\x09_accepted\x22A\x0a\x14BatchCompleteRequest\x12\x29\x0a\x05items\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.CompleteRequest\x22w\x0a\x13BatchCompleteResult\x12\x2f\x0a\x08complete\x18\x01 \x01\x28\x0b2\x1b.warifu.v1.CompleteResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22H\x0a\x15BatchCompleteResponse\x12\x2f\x0a\x07results\x18\x01 \x03\x28\x0b2\x1e.warifu.v1.BatchCompleteResult\x22\x8c\x01\x0a\x0aExtendItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x2d\x0a\x05lease\x18\x05 \x01\x28\x0b2\x19.google.protobuf.DurationH\x00\x88\x01\x01B\x08\x0a\x06_lease\x225\x0a\x0dExtendRequest\x12\x24\x0a\x05items\x18\x01 \x03\x28\x0b2\x15.warifu.v1.ExtendItem\x22\xaa\x01\x0a\x0cExtendAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x122\x0a\x0flease_remaining\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x22j\x0a\x0cExtendResult\x12\x29\x0a\x06extend\x18\x01 \x01\x28\x0b2\x17.warifu.v1.ExtendAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22T\x0a\x0eExtendResponse\x12\x28\x0a\x07results\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ExtendResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22W\x0a\x0eReleaseRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x22\x93\x01\x0a\x0fReleaseResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x18\x0a\x10protocol_version\x18\x04 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x07Failure\x12\x29\x0a\x06due_in\x18\x01 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0f\x0a\x07give_up\x18\x02 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x03 \x01\x28\x0c\x12\x0f\x0a\x07release\x18\x04 \x01\x28\x08\x22v\x0a\x08SaveItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x23\x0a\x07failure\x18\x05 \x01\x28\x0b2\x12.warifu.v1.Failure\x221\x0a\x0bSaveRequest\x12\x22\x0a\x05items\x18\x01 \x03\x28\x0b2\x13.warifu.v1.SaveItem\x22t\x0a\x0aSaveAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x0aSaveResult\x12\x25\x0a\x04save\x18\x01 \x01\x28\x0b2\x15.warifu.v1.SaveAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22P\x0a\x0cSaveResponse\x12\x26\x0a\x07results\x18\x01 \x03\x28\x0b2\x15.warifu.v1.SaveResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\xe9\x01\x0a\x0dReconcileItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x12\x25\x0a\x08evidence\x18\x05 \x01\x28\x0e2\x13.warifu.v1.Evidence\x12\x2a\x0a\x06ran_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x29\x0a\x0acompletion\x18\x07 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\x3b\x0a\x10ReconcileRequest\x12\x27\x0a\x05items\x18\x01 \x03\x28\x0b2\x18.warifu.v1.ReconcileItem\x22\xa9\x01\x0a\x0fReconcileAnswer\x12\x29\x0a\x0asettlement\x18\x01 \x01\x28\x0e2\x15.warifu.v1.Settlement\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0afinding_id\x18\x06 \x01\x28\x09\x22s\x0a\x0fReconcileResult\x12\x2f\x0a\x09reconcile\x18\x01 \x01\x28\x0b2\x1a.warifu.v1.ReconcileAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22Z\x0a\x11ReconcileResponse\x12\x2b\x0a\x07results\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.ReconcileResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x223\x0a\x0dLookupRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x22\xeb\x04\x0a\x0bClaimRecord\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x03 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x0f\x0a\x07attempt\x18\x05 \x01\x28\x0d\x12\x0d\x0a\x05fence\x18\x06 \x01\x28\x03\x12\x25\x0a\x08takeover\x18\x07 \x01\x28\x0e2\x13.warifu.v1.Takeover\x12\x16\x0a\x0edigest_schemes\x18\x08 \x03\x28\x09\x12.\x0a\x0aclaimed_at\x18\x09 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0agranted_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x2f\x0a\x0blease_until\x18\x0b \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aexpires_at\x18\x0c \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aevent_time\x18\x0d \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x27\x0a\x06result\x18\x0e \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x2d\x0a\x0don_lease_loss\x18\x0f \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x12\x11\x0a\x09operation\x18\x10 \x01\x28\x09\x12\x11\x0a\x09reference\x18\x11 \x01\x28\x09\x12\x25\x0a\x08progress\x18\x12 \x01\x28\x0b2\x13.warifu.v1.Progress\x12\x0e\x0a\x06failed\x18\x13 \x01\x28\x08\x22R\x0a\x0eLookupResponse\x12\x26\x0a\x06record\x18\x01 \x01\x28\x0b2\x16.warifu.v1.ClaimRecord\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\x24\x0a\x10GetPolicyRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x22\x9b\x04\x0a\x06Policy\x12\x2d\x0a\x0don_lease_loss\x18\x01 \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x120\x0a\x0eon_unavailable\x18\x02 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x124\x0a\x11redelivery_window\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09retention\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x120\x0a\x0dlease_default\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09lease_max\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2b\x0a\x08hold_max\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x14\x0a\x0cattempts_max\x18\x08 \x01\x28\x0d\x12\x18\x0a\x10result_bytes_max\x18\x09 \x01\x28\x0d\x12\x17\x0a\x0fdigest_required\x18\x0a \x01\x28\x08\x12\x1f\x0a\x17accept_no_common_scheme\x18\x0b \x01\x28\x08\x12\x0f\x0a\x07sliding\x18\x0c \x01\x28\x08\x12\x27\x0a\x0aon_too_old\x18\x0d \x01\x28\x0e2\x13.warifu.v1.OnTooOld\x12\x1b\x0a\x13event_time_required\x18\x0e \x01\x28\x08\x22\x81\x02\x0a\x11GetPolicyResponse\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x21\x0a\x06policy\x18\x02 \x01\x28\x0b2\x11.warifu.v1.Policy\x12\x0f\x0a\x07version\x18\x03 \x01\x28\x09\x12\x10\x0a\x08declared\x18\x04 \x01\x28\x08\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x120\x0a\x0drefresh_after\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0e\x0a\x06labels\x18\x07 \x03\x28\x09\x128\x0a\x15redelivery_window_max\x18\x08 \x01\x28\x0b2\x19.google.protobuf.Duration\x2a\x24\x0a\x08Decision\x12\x18\x0a\x14DECISION_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Takeover\x12\x18\x0a\x14TAKEOVER_UNSPECIFIED\x10\x00\x2a\x22\x0a\x07Outcome\x12\x17\x0a\x13OUTCOME_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dResultOmitted\x12\x1e\x0a\x1aRESULT_OMITTED_UNSPECIFIED\x10\x00\x2a\x1e\x0a\x05State\x12\x15\x0a\x11STATE_UNSPECIFIED\x10\x00\x2a \x0a\x06Status\x12\x16\x0a\x12STATUS_UNSPECIFIED\x10\x00\x2a\x2c\x0a\x0bOnLeaseLoss\x12\x1d\x0a\x19ON_LEASE_LOSS_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dOnUnavailable\x12\x1e\x0a\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x2a\x26\x0a\x08OnTooOld\x12\x1a\x0a\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Evidence\x12\x18\x0a\x14EVIDENCE_UNSPECIFIED\x10\x00\x2a\x28\x0a\x0aSettlement\x12\x1a\x0a\x16SETTLEMENT_UNSPECIFIED\x10\x002\xb7\x05\x0a\x0cClaimService\x12\x3a\x0a\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\x12I\x0a\x0aBatchClaim\x12\x1c.warifu.v1.BatchClaimRequest\x1a\x1d.warifu.v1.BatchClaimResponse\x12C\x0a\x08Complete\x12\x1a.warifu.v1.CompleteRequest\x1a\x1b.warifu.v1.CompleteResponse\x12R\x0a\x0dBatchComplete\x12\x1f.warifu.v1.BatchCompleteRequest\x1a .warifu.v1.BatchCompleteResponse\x12\x3d\x0a\x06Extend\x12\x18.warifu.v1.ExtendRequest\x1a\x19.warifu.v1.ExtendResponse\x12\x40\x0a\x07Release\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\x127\x0a\x04Save\x12\x16.warifu.v1.SaveRequest\x1a\x17.warifu.v1.SaveResponse\x12F\x0a\x09Reconcile\x12\x1b.warifu.v1.ReconcileRequest\x1a\x1c.warifu.v1.ReconcileResponse\x12\x3d\x0a\x06Lookup\x12\x18.warifu.v1.LookupRequest\x1a\x19.warifu.v1.LookupResponse\x12F\x0a\x09GetPolicy\x12\x1b.warifu.v1.GetPolicyRequest\x1a\x1c.warifu.v1.GetPolicyResponseb\x06proto3"), [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
+  fileDesc(/*@__PURE__*/ btoa("\x0a\x15warifu\x2fv1\x2fclaim.proto\x12\x09warifu.v1\x22\x27\x0a\x06Digest\x12\x0e\x0a\x06scheme\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x0c\x22\x88\x02\x0a\x0aCompletion\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x125\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x23.warifu.v1.Completion.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x12\x15\x0a\x0dresult_sha256\x18\x06 \x01\x28\x0c\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xa7\x02\x0a\x0cStoredResult\x12\x23\x0a\x07outcome\x18\x01 \x01\x28\x0e2\x12.warifu.v1.Outcome\x12\x0e\x0a\x06result\x18\x02 \x01\x28\x0c\x12\x14\x0a\x0ccontent_type\x18\x03 \x01\x28\x09\x127\x0a\x08metadata\x18\x04 \x03\x28\x0b2\x25.warifu.v1.StoredResult.MetadataEntry\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x120\x0a\x0ccompleted_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x1a\x2f\x0a\x0dMetadataEntry\x12\x0b\x0a\x03key\x18\x01 \x01\x28\x09\x12\x0d\x0a\x05value\x18\x02 \x01\x28\x09\x3a\x028\x01\x22\xc1\x05\x0a\x0cClaimRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x123\x0a\x0aevent_time\x18\x05 \x01\x28\x0b2\x1a.google.protobuf.TimestampH\x00\x88\x01\x01\x12\x2d\x0a\x05lease\x18\x06 \x01\x28\x0b2\x19.google.protobuf.DurationH\x01\x88\x01\x01\x12\x2c\x0a\x04wait\x18\x07 \x01\x28\x0b2\x19.google.protobuf.DurationH\x02\x88\x01\x01\x12\x25\x0a\x06record\x18\x08 \x01\x28\x0b2\x15.warifu.v1.Completion\x120\x0a\x0eon_unavailable\x18\x09 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x12\x16\x0a\x0ehistory_worker\x18\x0a \x01\x28\x09\x12\x18\x0a\x10history_trace_id\x18\x0b \x01\x28\x09\x12\x19\x0a\x11history_operation\x18\x0c \x01\x28\x09\x12\x19\x0a\x11history_reference\x18\x0d \x01\x28\x09\x12\x15\x0a\x0drecover_fence\x18\x0e \x01\x28\x03\x12\x10\x0a\x08observed\x18\x0f \x01\x28\x08\x12\x17\x0a\x0fhas_alternative\x18\x10 \x01\x28\x08\x129\x0a\x11redelivery_window\x18\x11 \x01\x28\x0b2\x19.google.protobuf.DurationH\x03\x88\x01\x01\x12\x1d\x0a\x04gate\x18\x12 \x01\x28\x0b2\x0f.warifu.v1.Gate\x12.\x0a\x0frecovered_steps\x18\x13 \x03\x28\x0b2\x15.warifu.v1.StepReportB\x0d\x0a\x0b_event_timeB\x08\x0a\x06_leaseB\x07\x0a\x05_waitB\x14\x0a\x12_redelivery_window\x22\x93\x01\x0a\x0aStepReport\x12\x0c\x0a\x04name\x18\x01 \x01\x28\x09\x12\x25\x0a\x06status\x18\x02 \x01\x28\x0e2\x15.warifu.v1.StepStatus\x12\x0e\x0a\x06number\x18\x03 \x01\x28\x0d\x12\x0e\x0a\x06result\x18\x04 \x01\x28\x0c\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x22\xe2\x01\x0a\x04Step\x12\x0c\x0a\x04name\x18\x01 \x01\x28\x09\x12\x25\x0a\x06status\x18\x02 \x01\x28\x0e2\x15.warifu.v1.StepStatus\x12\x0e\x0a\x06number\x18\x03 \x01\x28\x0d\x12\x0e\x0a\x06result\x18\x04 \x01\x28\x0c\x120\x0a\x0eresult_omitted\x18\x05 \x01\x28\x0e2\x18.warifu.v1.ResultOmitted\x12\x2c\x0a\x08saved_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x25\x0a\x06source\x18\x07 \x01\x28\x0e2\x15.warifu.v1.StepSource\x22F\x0a\x04Gate\x12\x13\x0a\x0bcrashes_max\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07restart\x18\x02 \x01\x28\x08\x12\x18\x0a\x10expected_attempt\x18\x03 \x01\x28\x0d\x22\x9f\x01\x0a\x08Progress\x12\x0f\x0a\x07crashes\x18\x01 \x01\x28\x0d\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x29\x0a\x06due_in\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08given_up\x18\x05 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x06 \x01\x28\x0c\x22\xd3\x01\x0a\x05Grant\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x25\x0a\x08takeover\x18\x03 \x01\x28\x0e2\x13.warifu.v1.Takeover\x122\x0a\x0flease_remaining\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x10\x0a\x08recorded\x18\x05 \x01\x28\x08\x12\x12\x0a\x0aattempt_id\x18\x06 \x01\x28\x09\x12\x29\x0a\x06waited\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x22O\x0a\x05Doubt\x12\x0d\x0a\x05fence\x18\x01 \x01\x28\x03\x12\x0f\x0a\x07attempt\x18\x02 \x01\x28\x0d\x12\x26\x0a\x03age\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x22\xd8\x03\x0a\x0dClaimResponse\x12\x25\x0a\x08decision\x18\x01 \x01\x28\x0e2\x13.warifu.v1.Decision\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05grant\x18\x06 \x01\x28\x0b2\x10.warifu.v1.Grant\x12\x27\x0a\x06result\x18\x07 \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x13\x0a\x0bown_attempt\x18\x08 \x01\x28\x08\x12.\x0a\x0bretry_after\x18\x09 \x01\x28\x0b2\x19.google.protobuf.Duration\x12.\x0a\x0aexpires_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x1f\x0a\x05doubt\x18\x0b \x01\x28\x0b2\x10.warifu.v1.Doubt\x12\x25\x0a\x08progress\x18\x0c \x01\x28\x0b2\x13.warifu.v1.Progress\x12\x1e\x0a\x05steps\x18\x0d \x03\x28\x0b2\x0f.warifu.v1.Step\x12\x17\x0a\x0frecord_consumer\x18\x0e \x01\x28\x09B\x0b\x0a\x09_accepted\x22\x3b\x0a\x11BatchClaimRequest\x12\x26\x0a\x05items\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ClaimRequest\x22n\x0a\x10BatchClaimResult\x12\x29\x0a\x05claim\x18\x01 \x01\x28\x0b2\x18.warifu.v1.ClaimResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22B\x0a\x12BatchClaimResponse\x12\x2c\x0a\x07results\x18\x01 \x03\x28\x0b2\x1b.warifu.v1.BatchClaimResult\x22\x83\x01\x0a\x0fCompleteRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x29\x0a\x0acompletion\x18\x05 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\xe8\x01\x0a\x10CompleteResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x15\x0a\x08accepted\x18\x04 \x01\x28\x08H\x00\x88\x01\x01\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x06 \x01\x28\x0e2\x10.warifu.v1.State\x12.\x0a\x0aexpires_at\x18\x07 \x01\x28\x0b2\x1a.google.protobuf.TimestampB\x0b\x0a\x09_accepted\x22A\x0a\x14BatchCompleteRequest\x12\x29\x0a\x05items\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.CompleteRequest\x22w\x0a\x13BatchCompleteResult\x12\x2f\x0a\x08complete\x18\x01 \x01\x28\x0b2\x1b.warifu.v1.CompleteResponseH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22H\x0a\x15BatchCompleteResponse\x12\x2f\x0a\x07results\x18\x01 \x03\x28\x0b2\x1e.warifu.v1.BatchCompleteResult\x22\x8c\x01\x0a\x0aExtendItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x2d\x0a\x05lease\x18\x05 \x01\x28\x0b2\x19.google.protobuf.DurationH\x00\x88\x01\x01B\x08\x0a\x06_lease\x225\x0a\x0dExtendRequest\x12\x24\x0a\x05items\x18\x01 \x03\x28\x0b2\x15.warifu.v1.ExtendItem\x22\xaa\x01\x0a\x0cExtendAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x122\x0a\x0flease_remaining\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x22j\x0a\x0cExtendResult\x12\x29\x0a\x06extend\x18\x01 \x01\x28\x0b2\x17.warifu.v1.ExtendAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22T\x0a\x0eExtendResponse\x12\x28\x0a\x07results\x18\x01 \x03\x28\x0b2\x17.warifu.v1.ExtendResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22W\x0a\x0eReleaseRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x22\x93\x01\x0a\x0fReleaseResponse\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x18\x0a\x10protocol_version\x18\x04 \x01\x28\x0d\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x07Failure\x12\x29\x0a\x06due_in\x18\x01 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0f\x0a\x07give_up\x18\x02 \x01\x28\x08\x12\x0c\x0a\x04note\x18\x03 \x01\x28\x0c\x12\x0f\x0a\x07release\x18\x04 \x01\x28\x08\x22\x9c\x01\x0a\x08SaveItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x0d\x0a\x05fence\x18\x04 \x01\x28\x03\x12\x23\x0a\x07failure\x18\x05 \x01\x28\x0b2\x12.warifu.v1.Failure\x12\x24\x0a\x05steps\x18\x06 \x03\x28\x0b2\x15.warifu.v1.StepReport\x221\x0a\x0bSaveRequest\x12\x22\x0a\x05items\x18\x01 \x03\x28\x0b2\x13.warifu.v1.SaveItem\x22t\x0a\x0aSaveAnswer\x12\x21\x0a\x06status\x18\x01 \x01\x28\x0e2\x11.warifu.v1.Status\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x04 \x01\x28\x0e2\x10.warifu.v1.State\x22d\x0a\x0aSaveResult\x12\x25\x0a\x04save\x18\x01 \x01\x28\x0b2\x15.warifu.v1.SaveAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22P\x0a\x0cSaveResponse\x12\x26\x0a\x07results\x18\x01 \x03\x28\x0b2\x15.warifu.v1.SaveResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\xe9\x01\x0a\x0dReconcileItem\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x03 \x01\x28\x09\x12\x22\x0a\x07digests\x18\x04 \x03\x28\x0b2\x11.warifu.v1.Digest\x12\x25\x0a\x08evidence\x18\x05 \x01\x28\x0e2\x13.warifu.v1.Evidence\x12\x2a\x0a\x06ran_at\x18\x06 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x29\x0a\x0acompletion\x18\x07 \x01\x28\x0b2\x15.warifu.v1.Completion\x22\x3b\x0a\x10ReconcileRequest\x12\x27\x0a\x05items\x18\x01 \x03\x28\x0b2\x18.warifu.v1.ReconcileItem\x22\xa9\x01\x0a\x0fReconcileAnswer\x12\x29\x0a\x0asettlement\x18\x01 \x01\x28\x0e2\x15.warifu.v1.Settlement\x12\x10\x0a\x08consumer\x18\x02 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x03 \x01\x28\x09\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x05 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0afinding_id\x18\x06 \x01\x28\x09\x22s\x0a\x0fReconcileResult\x12\x2f\x0a\x09reconcile\x18\x01 \x01\x28\x0b2\x1a.warifu.v1.ReconcileAnswerH\x00\x12\x25\x0a\x05error\x18\x02 \x01\x28\x0b2\x14.warifu.v1.ItemErrorH\x00B\x08\x0a\x06result\x22Z\x0a\x11ReconcileResponse\x12\x2b\x0a\x07results\x18\x01 \x03\x28\x0b2\x1a.warifu.v1.ReconcileResult\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x223\x0a\x0dLookupRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x22\x8b\x05\x0a\x0bClaimRecord\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x10\x0a\x08event_id\x18\x02 \x01\x28\x09\x12\x1f\x0a\x05state\x18\x03 \x01\x28\x0e2\x10.warifu.v1.State\x12\x12\x0a\x0aattempt_id\x18\x04 \x01\x28\x09\x12\x0f\x0a\x07attempt\x18\x05 \x01\x28\x0d\x12\x0d\x0a\x05fence\x18\x06 \x01\x28\x03\x12\x25\x0a\x08takeover\x18\x07 \x01\x28\x0e2\x13.warifu.v1.Takeover\x12\x16\x0a\x0edigest_schemes\x18\x08 \x03\x28\x09\x12.\x0a\x0aclaimed_at\x18\x09 \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0agranted_at\x18\x0a \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x2f\x0a\x0blease_until\x18\x0b \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aexpires_at\x18\x0c \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12.\x0a\x0aevent_time\x18\x0d \x01\x28\x0b2\x1a.google.protobuf.Timestamp\x12\x27\x0a\x06result\x18\x0e \x01\x28\x0b2\x17.warifu.v1.StoredResult\x12\x2d\x0a\x0don_lease_loss\x18\x0f \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x12\x11\x0a\x09operation\x18\x10 \x01\x28\x09\x12\x11\x0a\x09reference\x18\x11 \x01\x28\x09\x12\x25\x0a\x08progress\x18\x12 \x01\x28\x0b2\x13.warifu.v1.Progress\x12\x0e\x0a\x06failed\x18\x13 \x01\x28\x08\x12\x1e\x0a\x05steps\x18\x14 \x03\x28\x0b2\x0f.warifu.v1.Step\x22R\x0a\x0eLookupResponse\x12\x26\x0a\x06record\x18\x01 \x01\x28\x0b2\x16.warifu.v1.ClaimRecord\x12\x18\x0a\x10protocol_version\x18\x02 \x01\x28\x0d\x22\x24\x0a\x10GetPolicyRequest\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x22\x9b\x04\x0a\x06Policy\x12\x2d\x0a\x0don_lease_loss\x18\x01 \x01\x28\x0e2\x16.warifu.v1.OnLeaseLoss\x120\x0a\x0eon_unavailable\x18\x02 \x01\x28\x0e2\x18.warifu.v1.OnUnavailable\x124\x0a\x11redelivery_window\x18\x03 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09retention\x18\x04 \x01\x28\x0b2\x19.google.protobuf.Duration\x120\x0a\x0dlease_default\x18\x05 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2c\x0a\x09lease_max\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x2b\x0a\x08hold_max\x18\x07 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x14\x0a\x0cattempts_max\x18\x08 \x01\x28\x0d\x12\x18\x0a\x10result_bytes_max\x18\x09 \x01\x28\x0d\x12\x17\x0a\x0fdigest_required\x18\x0a \x01\x28\x08\x12\x1f\x0a\x17accept_no_common_scheme\x18\x0b \x01\x28\x08\x12\x0f\x0a\x07sliding\x18\x0c \x01\x28\x08\x12\x27\x0a\x0aon_too_old\x18\x0d \x01\x28\x0e2\x13.warifu.v1.OnTooOld\x12\x1b\x0a\x13event_time_required\x18\x0e \x01\x28\x08\x22\x81\x02\x0a\x11GetPolicyResponse\x12\x10\x0a\x08consumer\x18\x01 \x01\x28\x09\x12\x21\x0a\x06policy\x18\x02 \x01\x28\x0b2\x11.warifu.v1.Policy\x12\x0f\x0a\x07version\x18\x03 \x01\x28\x09\x12\x10\x0a\x08declared\x18\x04 \x01\x28\x08\x12\x18\x0a\x10protocol_version\x18\x05 \x01\x28\x0d\x120\x0a\x0drefresh_after\x18\x06 \x01\x28\x0b2\x19.google.protobuf.Duration\x12\x0e\x0a\x06labels\x18\x07 \x03\x28\x09\x128\x0a\x15redelivery_window_max\x18\x08 \x01\x28\x0b2\x19.google.protobuf.Duration\x2a\x24\x0a\x08Decision\x12\x18\x0a\x14DECISION_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Takeover\x12\x18\x0a\x14TAKEOVER_UNSPECIFIED\x10\x00\x2a\x22\x0a\x07Outcome\x12\x17\x0a\x13OUTCOME_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dResultOmitted\x12\x1e\x0a\x1aRESULT_OMITTED_UNSPECIFIED\x10\x00\x2a\x1e\x0a\x05State\x12\x15\x0a\x11STATE_UNSPECIFIED\x10\x00\x2a \x0a\x06Status\x12\x16\x0a\x12STATUS_UNSPECIFIED\x10\x00\x2a\x2c\x0a\x0bOnLeaseLoss\x12\x1d\x0a\x19ON_LEASE_LOSS_UNSPECIFIED\x10\x00\x2a\x2f\x0a\x0dOnUnavailable\x12\x1e\x0a\x1aON_UNAVAILABLE_UNSPECIFIED\x10\x00\x2a\x26\x0a\x08OnTooOld\x12\x1a\x0a\x16ON_TOO_OLD_UNSPECIFIED\x10\x00\x2a\x29\x0a\x0aStepStatus\x12\x1b\x0a\x17STEP_STATUS_UNSPECIFIED\x10\x00\x2a\x29\x0a\x0aStepSource\x12\x1b\x0a\x17STEP_SOURCE_UNSPECIFIED\x10\x00\x2a\x24\x0a\x08Evidence\x12\x18\x0a\x14EVIDENCE_UNSPECIFIED\x10\x00\x2a\x28\x0a\x0aSettlement\x12\x1a\x0a\x16SETTLEMENT_UNSPECIFIED\x10\x002\xb7\x05\x0a\x0cClaimService\x12\x3a\x0a\x05Claim\x12\x17.warifu.v1.ClaimRequest\x1a\x18.warifu.v1.ClaimResponse\x12I\x0a\x0aBatchClaim\x12\x1c.warifu.v1.BatchClaimRequest\x1a\x1d.warifu.v1.BatchClaimResponse\x12C\x0a\x08Complete\x12\x1a.warifu.v1.CompleteRequest\x1a\x1b.warifu.v1.CompleteResponse\x12R\x0a\x0dBatchComplete\x12\x1f.warifu.v1.BatchCompleteRequest\x1a .warifu.v1.BatchCompleteResponse\x12\x3d\x0a\x06Extend\x12\x18.warifu.v1.ExtendRequest\x1a\x19.warifu.v1.ExtendResponse\x12\x40\x0a\x07Release\x12\x19.warifu.v1.ReleaseRequest\x1a\x1a.warifu.v1.ReleaseResponse\x127\x0a\x04Save\x12\x16.warifu.v1.SaveRequest\x1a\x17.warifu.v1.SaveResponse\x12F\x0a\x09Reconcile\x12\x1b.warifu.v1.ReconcileRequest\x1a\x1c.warifu.v1.ReconcileResponse\x12\x3d\x0a\x06Lookup\x12\x18.warifu.v1.LookupRequest\x1a\x19.warifu.v1.LookupResponse\x12F\x0a\x09GetPolicy\x12\x1b.warifu.v1.GetPolicyRequest\x1a\x1c.warifu.v1.GetPolicyResponseb\x06proto3"), [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
 
 /**
  * Digest is a fingerprint of an event's content. The server compares digests of the
@@ -314,6 +314,15 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
    * @generated from field: warifu.v1.Gate gate = 18;
    */
   gate?: Gate | undefined;
+
+  /**
+   * With recover_fence, what the lookups of the event's open steps have found: FINISHED or
+   * NO_EFFECT for each. The event stays in doubt unless they cover every open step. A claim
+   * with record never recovers an event that has steps.
+   *
+   * @generated from field: repeated warifu.v1.StepReport recovered_steps = 19;
+   */
+  recoveredSteps: StepReport[];
 };
 
 /**
@@ -322,6 +331,113 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
  */
 export const ClaimRequestSchema: GenMessage<ClaimRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 3);
+
+/**
+ * StepReport changes the status of one step. An event has at most 100 steps.
+ *
+ * @generated from message warifu.v1.StepReport
+ */
+export type StepReport = Message<"warifu.v1.StepReport"> & {
+  /**
+   * The step's name, 1-128 bytes of UTF-8 without control characters. It is stored unencrypted.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: warifu.v1.StepStatus status = 2;
+   */
+  status: StepStatus;
+
+  /**
+   * In a save, required with STARTED and NO_EFFECT. A start has the number that the grant shows
+   * for the step, plus 1. NO_EFFECT repeats the number of its start. A delayed or resent
+   * report therefore undoes no later one.
+   *
+   * @generated from field: uint32 number = 3;
+   */
+  number: number;
+
+  /**
+   * With FINISHED, the step's result. The SDKs send JSON. An event's step results share the
+   * consumer's result limit. A step whose result does not fit is stored as finished without it.
+   *
+   * @generated from field: bytes result = 4;
+   */
+  result: Uint8Array;
+
+  /**
+   * With FINISHED, RESULT_OMITTED_TOO_LARGE if the result is left out.
+   *
+   * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
+   */
+  resultOmitted: ResultOmitted;
+};
+
+/**
+ * Describes the message warifu.v1.StepReport.
+ * Use `create(StepReportSchema)` to create a new message.
+ */
+export const StepReportSchema: GenMessage<StepReport> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 4);
+
+/**
+ * Step is what an event's record keeps about one of its steps.
+ *
+ * @generated from message warifu.v1.Step
+ */
+export type Step = Message<"warifu.v1.Step"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: warifu.v1.StepStatus status = 2;
+   */
+  status: StepStatus;
+
+  /**
+   * The number of its latest start, or 0 if no start was saved.
+   *
+   * @generated from field: uint32 number = 3;
+   */
+  number: number;
+
+  /**
+   * With FINISHED, the result. Only a grant and Lookup return it, until the event is completed.
+   *
+   * @generated from field: bytes result = 4;
+   */
+  result: Uint8Array;
+
+  /**
+   * Why the result is missing. After BATCH_BUDGET, resend the claim with Claim.
+   *
+   * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
+   */
+  resultOmitted: ResultOmitted;
+
+  /**
+   * When the step got its status.
+   *
+   * @generated from field: google.protobuf.Timestamp saved_at = 6;
+   */
+  savedAt?: Timestamp | undefined;
+
+  /**
+   * @generated from field: warifu.v1.StepSource source = 7;
+   */
+  source: StepSource;
+};
+
+/**
+ * Describes the message warifu.v1.Step.
+ * Use `create(StepSchema)` to create a new message.
+ */
+export const StepSchema: GenMessage<Step> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 5);
 
 /**
  * Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
@@ -358,7 +474,7 @@ export type Gate = Message<"warifu.v1.Gate"> & {
  * Use `create(GateSchema)` to create a new message.
  */
 export const GateSchema: GenMessage<Gate> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 4);
+  messageDesc(file_warifu_v1_claim, 6);
 
 /**
  * Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
@@ -415,7 +531,7 @@ export type Progress = Message<"warifu.v1.Progress"> & {
  * Use `create(ProgressSchema)` to create a new message.
  */
 export const ProgressSchema: GenMessage<Progress> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 5);
+  messageDesc(file_warifu_v1_claim, 7);
 
 /**
  * Grant is an attempt's permission to process an event.
@@ -479,7 +595,7 @@ export type Grant = Message<"warifu.v1.Grant"> & {
  * Use `create(GrantSchema)` to create a new message.
  */
 export const GrantSchema: GenMessage<Grant> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 6);
+  messageDesc(file_warifu_v1_claim, 8);
 
 /**
  * Doubt describes the attempt whose outcome is unknown. To recover its event, wait until
@@ -515,7 +631,7 @@ export type Doubt = Message<"warifu.v1.Doubt"> & {
  * Use `create(DoubtSchema)` to create a new message.
  */
 export const DoubtSchema: GenMessage<Doubt> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 7);
+  messageDesc(file_warifu_v1_claim, 9);
 
 /**
  * @generated from message warifu.v1.ClaimResponse
@@ -602,6 +718,21 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
    * @generated from field: warifu.v1.Progress progress = 12;
    */
   progress?: Progress | undefined;
+
+  /**
+   * With GRANTED, the event's steps. With doubt, the same without their results.
+   *
+   * @generated from field: repeated warifu.v1.Step steps = 13;
+   */
+  steps: Step[];
+
+  /**
+   * With GRANTED and IN_DOUBT, the consumer that has the record, if the request named an alias.
+   * Derive a step's key from this name, so that a rename does not change the key.
+   *
+   * @generated from field: string record_consumer = 14;
+   */
+  recordConsumer: string;
 };
 
 /**
@@ -609,7 +740,7 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
  * Use `create(ClaimResponseSchema)` to create a new message.
  */
 export const ClaimResponseSchema: GenMessage<ClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 8);
+  messageDesc(file_warifu_v1_claim, 10);
 
 /**
  * @generated from message warifu.v1.BatchClaimRequest
@@ -626,7 +757,7 @@ export type BatchClaimRequest = Message<"warifu.v1.BatchClaimRequest"> & {
  * Use `create(BatchClaimRequestSchema)` to create a new message.
  */
 export const BatchClaimRequestSchema: GenMessage<BatchClaimRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 9);
+  messageDesc(file_warifu_v1_claim, 11);
 
 /**
  * BatchClaimResult is the decision or error for one item.
@@ -657,7 +788,7 @@ export type BatchClaimResult = Message<"warifu.v1.BatchClaimResult"> & {
  * Use `create(BatchClaimResultSchema)` to create a new message.
  */
 export const BatchClaimResultSchema: GenMessage<BatchClaimResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 10);
+  messageDesc(file_warifu_v1_claim, 12);
 
 /**
  * @generated from message warifu.v1.BatchClaimResponse
@@ -676,7 +807,7 @@ export type BatchClaimResponse = Message<"warifu.v1.BatchClaimResponse"> & {
  * Use `create(BatchClaimResponseSchema)` to create a new message.
  */
 export const BatchClaimResponseSchema: GenMessage<BatchClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 11);
+  messageDesc(file_warifu_v1_claim, 13);
 
 /**
  * @generated from message warifu.v1.CompleteRequest
@@ -713,7 +844,7 @@ export type CompleteRequest = Message<"warifu.v1.CompleteRequest"> & {
  * Use `create(CompleteRequestSchema)` to create a new message.
  */
 export const CompleteRequestSchema: GenMessage<CompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 12);
+  messageDesc(file_warifu_v1_claim, 14);
 
 /**
  * @generated from message warifu.v1.CompleteResponse
@@ -762,7 +893,7 @@ export type CompleteResponse = Message<"warifu.v1.CompleteResponse"> & {
  * Use `create(CompleteResponseSchema)` to create a new message.
  */
 export const CompleteResponseSchema: GenMessage<CompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 13);
+  messageDesc(file_warifu_v1_claim, 15);
 
 /**
  * @generated from message warifu.v1.BatchCompleteRequest
@@ -779,7 +910,7 @@ export type BatchCompleteRequest = Message<"warifu.v1.BatchCompleteRequest"> & {
  * Use `create(BatchCompleteRequestSchema)` to create a new message.
  */
 export const BatchCompleteRequestSchema: GenMessage<BatchCompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 14);
+  messageDesc(file_warifu_v1_claim, 16);
 
 /**
  * BatchCompleteResult is the response or error for one item.
@@ -810,7 +941,7 @@ export type BatchCompleteResult = Message<"warifu.v1.BatchCompleteResult"> & {
  * Use `create(BatchCompleteResultSchema)` to create a new message.
  */
 export const BatchCompleteResultSchema: GenMessage<BatchCompleteResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 15);
+  messageDesc(file_warifu_v1_claim, 17);
 
 /**
  * @generated from message warifu.v1.BatchCompleteResponse
@@ -827,7 +958,7 @@ export type BatchCompleteResponse = Message<"warifu.v1.BatchCompleteResponse"> &
  * Use `create(BatchCompleteResponseSchema)` to create a new message.
  */
 export const BatchCompleteResponseSchema: GenMessage<BatchCompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 16);
+  messageDesc(file_warifu_v1_claim, 18);
 
 /**
  * ExtendItem identifies an attempt whose lease to renew.
@@ -870,7 +1001,7 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
  * Use `create(ExtendItemSchema)` to create a new message.
  */
 export const ExtendItemSchema: GenMessage<ExtendItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 17);
+  messageDesc(file_warifu_v1_claim, 19);
 
 /**
  * @generated from message warifu.v1.ExtendRequest
@@ -887,7 +1018,7 @@ export type ExtendRequest = Message<"warifu.v1.ExtendRequest"> & {
  * Use `create(ExtendRequestSchema)` to create a new message.
  */
 export const ExtendRequestSchema: GenMessage<ExtendRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 18);
+  messageDesc(file_warifu_v1_claim, 20);
 
 /**
  * ExtendAnswer is the result of renewing one lease.
@@ -928,7 +1059,7 @@ export type ExtendAnswer = Message<"warifu.v1.ExtendAnswer"> & {
  * Use `create(ExtendAnswerSchema)` to create a new message.
  */
 export const ExtendAnswerSchema: GenMessage<ExtendAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 19);
+  messageDesc(file_warifu_v1_claim, 21);
 
 /**
  * ExtendResult is the response or error for one item.
@@ -959,7 +1090,7 @@ export type ExtendResult = Message<"warifu.v1.ExtendResult"> & {
  * Use `create(ExtendResultSchema)` to create a new message.
  */
 export const ExtendResultSchema: GenMessage<ExtendResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 20);
+  messageDesc(file_warifu_v1_claim, 22);
 
 /**
  * @generated from message warifu.v1.ExtendResponse
@@ -983,7 +1114,7 @@ export type ExtendResponse = Message<"warifu.v1.ExtendResponse"> & {
  * Use `create(ExtendResponseSchema)` to create a new message.
  */
 export const ExtendResponseSchema: GenMessage<ExtendResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 21);
+  messageDesc(file_warifu_v1_claim, 23);
 
 /**
  * @generated from message warifu.v1.ReleaseRequest
@@ -1015,7 +1146,7 @@ export type ReleaseRequest = Message<"warifu.v1.ReleaseRequest"> & {
  * Use `create(ReleaseRequestSchema)` to create a new message.
  */
 export const ReleaseRequestSchema: GenMessage<ReleaseRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 22);
+  messageDesc(file_warifu_v1_claim, 24);
 
 /**
  * @generated from message warifu.v1.ReleaseResponse
@@ -1052,7 +1183,7 @@ export type ReleaseResponse = Message<"warifu.v1.ReleaseResponse"> & {
  * Use `create(ReleaseResponseSchema)` to create a new message.
  */
 export const ReleaseResponseSchema: GenMessage<ReleaseResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 23);
+  messageDesc(file_warifu_v1_claim, 25);
 
 /**
  * Failure reports that an attempt has ended without an outcome. It resets the event's crashes.
@@ -1084,8 +1215,8 @@ export type Failure = Message<"warifu.v1.Failure"> & {
   note: Uint8Array;
 
   /**
-   * If true, the attempt had no side effect, and its grant is released. Otherwise its lease
-   * is left to expire.
+   * If true, the attempt had no side effect outside its steps, and its grant is released. Otherwise
+   * its lease is left to expire.
    *
    * @generated from field: bool release = 4;
    */
@@ -1097,7 +1228,7 @@ export type Failure = Message<"warifu.v1.Failure"> & {
  * Use `create(FailureSchema)` to create a new message.
  */
 export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 24);
+  messageDesc(file_warifu_v1_claim, 26);
 
 /**
  * SaveItem is a change of progress by the attempt that holds the event.
@@ -1126,11 +1257,19 @@ export type SaveItem = Message<"warifu.v1.SaveItem"> & {
   fence: bigint;
 
   /**
-   * Required.
+   * Set either failure or steps.
    *
    * @generated from field: warifu.v1.Failure failure = 5;
    */
   failure?: Failure | undefined;
+
+  /**
+   * Reports of different steps, which are stored together or not at all. A finished step keeps its
+   * first result. The status is STALE if a start is refused, and that step must then not run.
+   *
+   * @generated from field: repeated warifu.v1.StepReport steps = 6;
+   */
+  steps: StepReport[];
 };
 
 /**
@@ -1138,7 +1277,7 @@ export type SaveItem = Message<"warifu.v1.SaveItem"> & {
  * Use `create(SaveItemSchema)` to create a new message.
  */
 export const SaveItemSchema: GenMessage<SaveItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 25);
+  messageDesc(file_warifu_v1_claim, 27);
 
 /**
  * @generated from message warifu.v1.SaveRequest
@@ -1155,7 +1294,7 @@ export type SaveRequest = Message<"warifu.v1.SaveRequest"> & {
  * Use `create(SaveRequestSchema)` to create a new message.
  */
 export const SaveRequestSchema: GenMessage<SaveRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 26);
+  messageDesc(file_warifu_v1_claim, 28);
 
 /**
  * SaveAnswer is the result of one save.
@@ -1191,7 +1330,7 @@ export type SaveAnswer = Message<"warifu.v1.SaveAnswer"> & {
  * Use `create(SaveAnswerSchema)` to create a new message.
  */
 export const SaveAnswerSchema: GenMessage<SaveAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 27);
+  messageDesc(file_warifu_v1_claim, 29);
 
 /**
  * SaveResult is the response or error for one item.
@@ -1222,7 +1361,7 @@ export type SaveResult = Message<"warifu.v1.SaveResult"> & {
  * Use `create(SaveResultSchema)` to create a new message.
  */
 export const SaveResultSchema: GenMessage<SaveResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 28);
+  messageDesc(file_warifu_v1_claim, 30);
 
 /**
  * @generated from message warifu.v1.SaveResponse
@@ -1248,7 +1387,7 @@ export type SaveResponse = Message<"warifu.v1.SaveResponse"> & {
  * Use `create(SaveResponseSchema)` to create a new message.
  */
 export const SaveResponseSchema: GenMessage<SaveResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 29);
+  messageDesc(file_warifu_v1_claim, 31);
 
 /**
  * ReconcileItem describes one run that had no grant.
@@ -1309,7 +1448,7 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
  * Use `create(ReconcileItemSchema)` to create a new message.
  */
 export const ReconcileItemSchema: GenMessage<ReconcileItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 30);
+  messageDesc(file_warifu_v1_claim, 32);
 
 /**
  * @generated from message warifu.v1.ReconcileRequest
@@ -1326,7 +1465,7 @@ export type ReconcileRequest = Message<"warifu.v1.ReconcileRequest"> & {
  * Use `create(ReconcileRequestSchema)` to create a new message.
  */
 export const ReconcileRequestSchema: GenMessage<ReconcileRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 31);
+  messageDesc(file_warifu_v1_claim, 33);
 
 /**
  * ReconcileAnswer is the result of reconciling one run.
@@ -1375,7 +1514,7 @@ export type ReconcileAnswer = Message<"warifu.v1.ReconcileAnswer"> & {
  * Use `create(ReconcileAnswerSchema)` to create a new message.
  */
 export const ReconcileAnswerSchema: GenMessage<ReconcileAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 32);
+  messageDesc(file_warifu_v1_claim, 34);
 
 /**
  * ReconcileResult is the response or error for one item.
@@ -1406,7 +1545,7 @@ export type ReconcileResult = Message<"warifu.v1.ReconcileResult"> & {
  * Use `create(ReconcileResultSchema)` to create a new message.
  */
 export const ReconcileResultSchema: GenMessage<ReconcileResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 33);
+  messageDesc(file_warifu_v1_claim, 35);
 
 /**
  * @generated from message warifu.v1.ReconcileResponse
@@ -1432,7 +1571,7 @@ export type ReconcileResponse = Message<"warifu.v1.ReconcileResponse"> & {
  * Use `create(ReconcileResponseSchema)` to create a new message.
  */
 export const ReconcileResponseSchema: GenMessage<ReconcileResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 34);
+  messageDesc(file_warifu_v1_claim, 36);
 
 /**
  * @generated from message warifu.v1.LookupRequest
@@ -1454,7 +1593,7 @@ export type LookupRequest = Message<"warifu.v1.LookupRequest"> & {
  * Use `create(LookupRequestSchema)` to create a new message.
  */
 export const LookupRequestSchema: GenMessage<LookupRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 35);
+  messageDesc(file_warifu_v1_claim, 37);
 
 /**
  * ClaimRecord is the stored record of one event for one consumer.
@@ -1569,6 +1708,13 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
    * @generated from field: bool failed = 19;
    */
   failed: boolean;
+
+  /**
+   * The event's steps, in the order of their first save. A completed event keeps their names and times.
+   *
+   * @generated from field: repeated warifu.v1.Step steps = 20;
+   */
+  steps: Step[];
 };
 
 /**
@@ -1576,7 +1722,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
  * Use `create(ClaimRecordSchema)` to create a new message.
  */
 export const ClaimRecordSchema: GenMessage<ClaimRecord> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 36);
+  messageDesc(file_warifu_v1_claim, 38);
 
 /**
  * @generated from message warifu.v1.LookupResponse
@@ -1600,7 +1746,7 @@ export type LookupResponse = Message<"warifu.v1.LookupResponse"> & {
  * Use `create(LookupResponseSchema)` to create a new message.
  */
 export const LookupResponseSchema: GenMessage<LookupResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 37);
+  messageDesc(file_warifu_v1_claim, 39);
 
 /**
  * @generated from message warifu.v1.GetPolicyRequest
@@ -1617,7 +1763,7 @@ export type GetPolicyRequest = Message<"warifu.v1.GetPolicyRequest"> & {
  * Use `create(GetPolicyRequestSchema)` to create a new message.
  */
 export const GetPolicyRequestSchema: GenMessage<GetPolicyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 38);
+  messageDesc(file_warifu_v1_claim, 40);
 
 /**
  * Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
@@ -1713,7 +1859,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
  * Use `create(PolicySchema)` to create a new message.
  */
 export const PolicySchema: GenMessage<Policy> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 39);
+  messageDesc(file_warifu_v1_claim, 41);
 
 /**
  * @generated from message warifu.v1.GetPolicyResponse
@@ -1777,7 +1923,7 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
  * Use `create(GetPolicyResponseSchema)` to create a new message.
  */
 export const GetPolicyResponseSchema: GenMessage<GetPolicyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 40);
+  messageDesc(file_warifu_v1_claim, 42);
 
 /**
  * Decision is the result of a claim.
@@ -2190,6 +2336,85 @@ export const OnTooOldSchema: GenEnum<OnTooOld> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 8);
 
 /**
+ * StepStatus says how far a step has come.
+ *
+ * @generated from enum warifu.v1.StepStatus
+ */
+export enum StepStatus {
+  /**
+   * @generated from enum value: STEP_STATUS_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The step is open: it has started, and may have had its effect. While a step is open, a
+   * release or an expired lease puts the event in doubt, even under REGRANT.
+   *
+   * @generated from enum value: STEP_STATUS_STARTED = 1;
+   */
+  STARTED = 1,
+
+  /**
+   * The step has had its effect, and must not run again.
+   *
+   * @generated from enum value: STEP_STATUS_FINISHED = 2;
+   */
+  FINISHED = 2,
+
+  /**
+   * The step's latest start had no effect, so it may run again.
+   *
+   * @generated from enum value: STEP_STATUS_NO_EFFECT = 3;
+   */
+  NO_EFFECT = 3,
+}
+
+/**
+ * Describes the enum warifu.v1.StepStatus.
+ */
+export const StepStatusSchema: GenEnum<StepStatus> = /*@__PURE__*/
+  enumDesc(file_warifu_v1_claim, 9);
+
+/**
+ * StepSource is who gave a step its status.
+ *
+ * @generated from enum warifu.v1.StepSource
+ */
+export enum StepSource {
+  /**
+   * @generated from enum value: STEP_SOURCE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The holder of a grant.
+   *
+   * @generated from enum value: STEP_SOURCE_WORKER = 1;
+   */
+  WORKER = 1,
+
+  /**
+   * The lookup of a recovering claim.
+   *
+   * @generated from enum value: STEP_SOURCE_LOOKUP = 2;
+   */
+  LOOKUP = 2,
+
+  /**
+   * An operator.
+   *
+   * @generated from enum value: STEP_SOURCE_OPERATOR = 3;
+   */
+  OPERATOR = 3,
+}
+
+/**
+ * Describes the enum warifu.v1.StepSource.
+ */
+export const StepSourceSchema: GenEnum<StepSource> = /*@__PURE__*/
+  enumDesc(file_warifu_v1_claim, 10);
+
+/**
  * Evidence is what the client knows about a run that had no grant.
  *
  * @generated from enum warifu.v1.Evidence
@@ -2230,7 +2455,7 @@ export enum Evidence {
  * Describes the enum warifu.v1.Evidence.
  */
 export const EvidenceSchema: GenEnum<Evidence> = /*@__PURE__*/
-  enumDesc(file_warifu_v1_claim, 9);
+  enumDesc(file_warifu_v1_claim, 11);
 
 /**
  * Settlement is the result of reconciling one run.
@@ -2319,7 +2544,7 @@ export enum Settlement {
  * Describes the enum warifu.v1.Settlement.
  */
 export const SettlementSchema: GenEnum<Settlement> = /*@__PURE__*/
-  enumDesc(file_warifu_v1_claim, 10);
+  enumDesc(file_warifu_v1_claim, 12);
 
 /**
  * ClaimService deduplicates events. A worker claims an event, processes it if the
@@ -2385,7 +2610,8 @@ export const ClaimService: GenService<{
     output: typeof ExtendResponseSchema;
   },
   /**
-   * Release gives up a grant without storing an outcome. The next claim is granted.
+   * Release gives up a grant without storing an outcome. The next claim is granted. While a
+   * step is open, it puts the event in doubt instead.
    *
    * @generated from rpc warifu.v1.ClaimService.Release
    */
@@ -2395,8 +2621,8 @@ export const ClaimService: GenService<{
     output: typeof ReleaseResponseSchema;
   },
   /**
-   * Save stores the progress of up to 500 attempts. It is accepted after the lease has
-   * expired too, until the event is granted again, completed or forgotten.
+   * Save stores the steps or the failure of up to 500 attempts. Only the start of a step needs
+   * an unexpired lease. The rest is accepted until the event is granted again, completed or forgotten.
    *
    * @generated from rpc warifu.v1.ClaimService.Save
    */

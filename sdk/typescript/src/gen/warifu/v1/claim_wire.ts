@@ -3,7 +3,7 @@
 import type { Span } from "../../../encoding/time.js";
 import type { Reader, Writer } from "../../../encoding/protobuf.js";
 import { readItemError, type ItemError } from "./error_wire.js";
-import type { Decision, Takeover, Outcome, ResultOmitted, State, Status, OnLeaseLoss, OnUnavailable, OnTooOld, Evidence, Settlement } from "./claim_pb.js";
+import type { Decision, Takeover, Outcome, ResultOmitted, State, Status, OnLeaseLoss, OnUnavailable, OnTooOld, StepStatus, StepSource, Evidence, Settlement } from "./claim_pb.js";
 
 export interface Digest {
   scheme: string;
@@ -108,6 +108,7 @@ export interface ClaimRequest {
   hasAlternative: boolean;
   redeliveryWindow?: Span | undefined;
   gate?: Gate | undefined;
+  recoveredSteps: readonly StepReport[];
 }
 
 export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
@@ -129,10 +130,11 @@ export function writeClaimRequest(w: Writer, m: Partial<ClaimRequest>): void {
   w.flag(128, m.hasAlternative);
   w.span(138, m.redeliveryWindow);
   if (m.gate !== undefined) { const at = w.begin(146); writeGate(w, m.gate); w.end(at); }
+  for (const one of m.recoveredSteps ?? []) { const at = w.begin(154); writeStepReport(w, one); w.end(at); }
 }
 
 export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): ClaimRequest {
-  const m: ClaimRequest = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n, observed: false, hasAlternative: false };
+  const m: ClaimRequest = from ?? { consumer: "", eventId: "", attemptId: "", digests: [], onUnavailable: 0, historyWorker: "", historyTraceId: "", historyOperation: "", historyReference: "", recoverFence: 0n, observed: false, hasAlternative: false, recoveredSteps: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -154,6 +156,67 @@ export function readClaimRequest(r: Reader, end: number, from?: ClaimRequest): C
       case 128: m.hasAlternative = r.flag(); break;
       case 138: m.redeliveryWindow = r.span(r.until(end), m.redeliveryWindow); break;
       case 146: m.gate = readGate(r, r.until(end), m.gate); break;
+      case 154: (m.recoveredSteps as StepReport[]).push(readStepReport(r, r.until(end))); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface StepReport {
+  name: string;
+  status: StepStatus;
+  number: number;
+  result: Uint8Array;
+  resultOmitted: ResultOmitted;
+}
+
+export function writeStepReport(w: Writer, m: Partial<StepReport>): void {
+  w.text(10, m.name);
+  w.int(16, m.status);
+  w.int(24, m.number);
+  w.bytes(34, m.result);
+  w.int(40, m.resultOmitted);
+}
+
+export function readStepReport(r: Reader, end: number, from?: StepReport): StepReport {
+  const m: StepReport = from ?? { name: "", status: 0, number: 0, result: new Uint8Array(), resultOmitted: 0 };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: m.name = r.text(end); break;
+      case 16: m.status = r.int(); break;
+      case 24: m.number = r.uint(); break;
+      case 34: m.result = r.bytes(r.until(end)); break;
+      case 40: m.resultOmitted = r.int(); break;
+      default: r.skip(tag, end);
+    }
+  }
+  return m;
+}
+
+export interface Step {
+  name: string;
+  status: StepStatus;
+  number: number;
+  result: Uint8Array;
+  resultOmitted: ResultOmitted;
+  savedAt?: Span | undefined;
+  source: StepSource;
+}
+
+export function readStep(r: Reader, end: number, from?: Step): Step {
+  const m: Step = from ?? { name: "", status: 0, number: 0, result: new Uint8Array(), resultOmitted: 0, source: 0 };
+  while (r.more(end)) {
+    const tag = r.uint();
+    switch (tag) {
+      case 10: m.name = r.text(end); break;
+      case 16: m.status = r.int(); break;
+      case 24: m.number = r.uint(); break;
+      case 34: m.result = r.bytes(r.until(end)); break;
+      case 40: m.resultOmitted = r.int(); break;
+      case 50: m.savedAt = r.span(r.until(end), m.savedAt); break;
+      case 56: m.source = r.int(); break;
       default: r.skip(tag, end);
     }
   }
@@ -273,10 +336,12 @@ export interface ClaimResponse {
   expiresAt?: Span | undefined;
   doubt?: Doubt | undefined;
   progress?: Progress | undefined;
+  steps: readonly Step[];
+  recordConsumer: string;
 }
 
 export function readClaimResponse(r: Reader, end: number, from?: ClaimResponse): ClaimResponse {
-  const m: ClaimResponse = from ?? { decision: 0, consumer: "", eventId: "", protocolVersion: 0, ownAttempt: false };
+  const m: ClaimResponse = from ?? { decision: 0, consumer: "", eventId: "", protocolVersion: 0, ownAttempt: false, steps: [], recordConsumer: "" };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -292,6 +357,8 @@ export function readClaimResponse(r: Reader, end: number, from?: ClaimResponse):
       case 82: m.expiresAt = r.span(r.until(end), m.expiresAt); break;
       case 90: m.doubt = readDoubt(r, r.until(end), m.doubt); break;
       case 98: m.progress = readProgress(r, r.until(end), m.progress); break;
+      case 106: (m.steps as Step[]).push(readStep(r, r.until(end))); break;
+      case 114: m.recordConsumer = r.text(end); break;
       default: r.skip(tag, end);
     }
   }
@@ -663,6 +730,7 @@ export interface SaveItem {
   attemptId: string;
   fence: bigint;
   failure?: Failure | undefined;
+  steps: readonly StepReport[];
 }
 
 export function writeSaveItem(w: Writer, m: Partial<SaveItem>): void {
@@ -671,10 +739,11 @@ export function writeSaveItem(w: Writer, m: Partial<SaveItem>): void {
   w.text(26, m.attemptId);
   w.big(32, m.fence);
   if (m.failure !== undefined) { const at = w.begin(42); writeFailure(w, m.failure); w.end(at); }
+  for (const one of m.steps ?? []) { const at = w.begin(50); writeStepReport(w, one); w.end(at); }
 }
 
 export function readSaveItem(r: Reader, end: number, from?: SaveItem): SaveItem {
-  const m: SaveItem = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n };
+  const m: SaveItem = from ?? { consumer: "", eventId: "", attemptId: "", fence: 0n, steps: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -683,6 +752,7 @@ export function readSaveItem(r: Reader, end: number, from?: SaveItem): SaveItem 
       case 26: m.attemptId = r.text(end); break;
       case 32: m.fence = r.big(); break;
       case 42: m.failure = readFailure(r, r.until(end), m.failure); break;
+      case 50: (m.steps as StepReport[]).push(readStepReport(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -928,10 +998,11 @@ export interface ClaimRecord {
   reference: string;
   progress?: Progress | undefined;
   failed: boolean;
+  steps: readonly Step[];
 }
 
 export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): ClaimRecord {
-  const m: ClaimRecord = from ?? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes: [], onLeaseLoss: 0, operation: "", reference: "", failed: false };
+  const m: ClaimRecord = from ?? { consumer: "", eventId: "", state: 0, attemptId: "", attempt: 0, fence: 0n, takeover: 0, digestSchemes: [], onLeaseLoss: 0, operation: "", reference: "", failed: false, steps: [] };
   while (r.more(end)) {
     const tag = r.uint();
     switch (tag) {
@@ -954,6 +1025,7 @@ export function readClaimRecord(r: Reader, end: number, from?: ClaimRecord): Cla
       case 138: m.reference = r.text(end); break;
       case 146: m.progress = readProgress(r, r.until(end), m.progress); break;
       case 152: m.failed = r.flag(); break;
+      case 162: (m.steps as Step[]).push(readStep(r, r.until(end))); break;
       default: r.skip(tag, end);
     }
   }
@@ -1101,6 +1173,10 @@ export const onLeaseLossNames: readonly ("REGRANT" | "HOLD" | undefined)[] = [un
 export const onUnavailableNames: readonly ("FAIL_CLOSED" | "FAIL_OPEN" | undefined)[] = [undefined, "FAIL_CLOSED", "FAIL_OPEN"];
 
 export const onTooOldNames: readonly ("REFUSE" | "GRANT" | undefined)[] = [undefined, "REFUSE", "GRANT"];
+
+export const stepStatusNames: readonly ("STARTED" | "FINISHED" | "NO_EFFECT" | undefined)[] = [undefined, "STARTED", "FINISHED", "NO_EFFECT"];
+
+export const stepSourceNames: readonly ("WORKER" | "LOOKUP" | "OPERATOR" | undefined)[] = [undefined, "WORKER", "LOOKUP", "OPERATOR"];
 
 export const evidenceNames: readonly ("RAN" | "MAY_HAVE_RUN" | "NOT_STARTED" | undefined)[] = [undefined, "RAN", "MAY_HAVE_RUN", "NOT_STARTED"];
 

@@ -24,7 +24,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim.proto.
  */
 export const file_warifu_v1_claim: GenFile = /*@__PURE__*/
-  fileDesc("ChV3YXJpZnUvdjEvY2xhaW0ucHJvdG8SCXdhcmlmdS52MSInCgZEaWdlc3QSDgoGc2NoZW1lGAEgASgJEg0KBXZhbHVlGAIgASgMIogCCgpDb21wbGV0aW9uEiMKB291dGNvbWUYASABKA4yEi53YXJpZnUudjEuT3V0Y29tZRIOCgZyZXN1bHQYAiABKAwSFAoMY29udGVudF90eXBlGAMgASgJEjUKCG1ldGFkYXRhGAQgAygLMiMud2FyaWZ1LnYxLkNvbXBsZXRpb24uTWV0YWRhdGFFbnRyeRIwCg5yZXN1bHRfb21pdHRlZBgFIAEoDjIYLndhcmlmdS52MS5SZXN1bHRPbWl0dGVkEhUKDXJlc3VsdF9zaGEyNTYYBiABKAwaLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIqcCCgxTdG9yZWRSZXN1bHQSIwoHb3V0Y29tZRgBIAEoDjISLndhcmlmdS52MS5PdXRjb21lEg4KBnJlc3VsdBgCIAEoDBIUCgxjb250ZW50X3R5cGUYAyABKAkSNwoIbWV0YWRhdGEYBCADKAsyJS53YXJpZnUudjEuU3RvcmVkUmVzdWx0Lk1ldGFkYXRhRW50cnkSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIwCgxjb21wbGV0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGi8KDU1ldGFkYXRhRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASKRBQoMQ2xhaW1SZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSIgoHZGlnZXN0cxgEIAMoCzIRLndhcmlmdS52MS5EaWdlc3QSMwoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBIAIgBARItCgVsZWFzZRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgBiAEBEiwKBHdhaXQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAogBARIlCgZyZWNvcmQYCCABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIwCg5vbl91bmF2YWlsYWJsZRgJIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEhYKDmhpc3Rvcnlfd29ya2VyGAogASgJEhgKEGhpc3RvcnlfdHJhY2VfaWQYCyABKAkSGQoRaGlzdG9yeV9vcGVyYXRpb24YDCABKAkSGQoRaGlzdG9yeV9yZWZlcmVuY2UYDSABKAkSFQoNcmVjb3Zlcl9mZW5jZRgOIAEoAxIQCghvYnNlcnZlZBgPIAEoCBIXCg9oYXNfYWx0ZXJuYXRpdmUYECABKAgSOQoRcmVkZWxpdmVyeV93aW5kb3cYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IA4gBARIdCgRnYXRlGBIgASgLMg8ud2FyaWZ1LnYxLkdhdGVCDQoLX2V2ZW50X3RpbWVCCAoGX2xlYXNlQgcKBV93YWl0QhQKEl9yZWRlbGl2ZXJ5X3dpbmRvdyJGCgRHYXRlEhMKC2NyYXNoZXNfbWF4GAEgASgNEg8KB3Jlc3RhcnQYAiABKAgSGAoQZXhwZWN0ZWRfYXR0ZW1wdBgDIAEoDSKfAQoIUHJvZ3Jlc3MSDwoHY3Jhc2hlcxgBIAEoDRIPCgdhdHRlbXB0GAIgASgNEiYKA2FnZRgDIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIpCgZkdWVfaW4YBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIZ2l2ZW5fdXAYBSABKAgSDAoEbm90ZRgGIAEoDCLTAQoFR3JhbnQSDQoFZmVuY2UYASABKAMSDwoHYXR0ZW1wdBgCIAEoDRIlCgh0YWtlb3ZlchgDIAEoDjITLndhcmlmdS52MS5UYWtlb3ZlchIyCg9sZWFzZV9yZW1haW5pbmcYBCABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SEAoIcmVjb3JkZWQYBSABKAgSEgoKYXR0ZW1wdF9pZBgGIAEoCRIpCgZ3YWl0ZWQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iTwoFRG91YnQSDQoFZmVuY2UYASABKAMSDwoHYXR0ZW1wdBgCIAEoDRImCgNhZ2UYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24inwMKDUNsYWltUmVzcG9uc2USJQoIZGVjaXNpb24YASABKA4yEy53YXJpZnUudjEuRGVjaXNpb24SEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFQoIYWNjZXB0ZWQYBCABKAhIAIgBARIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEh8KBWdyYW50GAYgASgLMhAud2FyaWZ1LnYxLkdyYW50EicKBnJlc3VsdBgHIAEoCzIXLndhcmlmdS52MS5TdG9yZWRSZXN1bHQSEwoLb3duX2F0dGVtcHQYCCABKAgSLgoLcmV0cnlfYWZ0ZXIYCSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SLgoKZXhwaXJlc19hdBgKIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASHwoFZG91YnQYCyABKAsyEC53YXJpZnUudjEuRG91YnQSJQoIcHJvZ3Jlc3MYDCABKAsyEy53YXJpZnUudjEuUHJvZ3Jlc3NCCwoJX2FjY2VwdGVkIjsKEUJhdGNoQ2xhaW1SZXF1ZXN0EiYKBWl0ZW1zGAEgAygLMhcud2FyaWZ1LnYxLkNsYWltUmVxdWVzdCJuChBCYXRjaENsYWltUmVzdWx0EikKBWNsYWltGAEgASgLMhgud2FyaWZ1LnYxLkNsYWltUmVzcG9uc2VIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiQgoSQmF0Y2hDbGFpbVJlc3BvbnNlEiwKB3Jlc3VsdHMYASADKAsyGy53YXJpZnUudjEuQmF0Y2hDbGFpbVJlc3VsdCKDAQoPQ29tcGxldGVSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMSKQoKY29tcGxldGlvbhgFIAEoCzIVLndhcmlmdS52MS5Db21wbGV0aW9uIugBChBDb21wbGV0ZVJlc3BvbnNlEiEKBnN0YXR1cxgBIAEoDjIRLndhcmlmdS52MS5TdGF0dXMSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSFQoIYWNjZXB0ZWQYBCABKAhIAIgBARIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEh8KBXN0YXRlGAYgASgOMhAud2FyaWZ1LnYxLlN0YXRlEi4KCmV4cGlyZXNfYXQYByABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wQgsKCV9hY2NlcHRlZCJBChRCYXRjaENvbXBsZXRlUmVxdWVzdBIpCgVpdGVtcxgBIAMoCzIaLndhcmlmdS52MS5Db21wbGV0ZVJlcXVlc3QidwoTQmF0Y2hDb21wbGV0ZVJlc3VsdBIvCghjb21wbGV0ZRgBIAEoCzIbLndhcmlmdS52MS5Db21wbGV0ZVJlc3BvbnNlSAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IkgKFUJhdGNoQ29tcGxldGVSZXNwb25zZRIvCgdyZXN1bHRzGAEgAygLMh4ud2FyaWZ1LnYxLkJhdGNoQ29tcGxldGVSZXN1bHQijAEKCkV4dGVuZEl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRINCgVmZW5jZRgEIAEoAxItCgVsZWFzZRgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgAiAEBQggKBl9sZWFzZSI1Cg1FeHRlbmRSZXF1ZXN0EiQKBWl0ZW1zGAEgAygLMhUud2FyaWZ1LnYxLkV4dGVuZEl0ZW0iqgEKDEV4dGVuZEFuc3dlchIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEh8KBXN0YXRlGAQgASgOMhAud2FyaWZ1LnYxLlN0YXRlEjIKD2xlYXNlX3JlbWFpbmluZxgFIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbiJqCgxFeHRlbmRSZXN1bHQSKQoGZXh0ZW5kGAEgASgLMhcud2FyaWZ1LnYxLkV4dGVuZEFuc3dlckgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJUCg5FeHRlbmRSZXNwb25zZRIoCgdyZXN1bHRzGAEgAygLMhcud2FyaWZ1LnYxLkV4dGVuZFJlc3VsdBIYChBwcm90b2NvbF92ZXJzaW9uGAIgASgNIlcKDlJlbGVhc2VSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMikwEKD1JlbGVhc2VSZXNwb25zZRIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhgKEHByb3RvY29sX3ZlcnNpb24YBCABKA0SHwoFc3RhdGUYBSABKA4yEC53YXJpZnUudjEuU3RhdGUiZAoHRmFpbHVyZRIpCgZkdWVfaW4YASABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDwoHZ2l2ZV91cBgCIAEoCBIMCgRub3RlGAMgASgMEg8KB3JlbGVhc2UYBCABKAgidgoIU2F2ZUl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRINCgVmZW5jZRgEIAEoAxIjCgdmYWlsdXJlGAUgASgLMhIud2FyaWZ1LnYxLkZhaWx1cmUiMQoLU2F2ZVJlcXVlc3QSIgoFaXRlbXMYASADKAsyEy53YXJpZnUudjEuU2F2ZUl0ZW0idAoKU2F2ZUFuc3dlchIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEh8KBXN0YXRlGAQgASgOMhAud2FyaWZ1LnYxLlN0YXRlImQKClNhdmVSZXN1bHQSJQoEc2F2ZRgBIAEoCzIVLndhcmlmdS52MS5TYXZlQW5zd2VySAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IlAKDFNhdmVSZXNwb25zZRImCgdyZXN1bHRzGAEgAygLMhUud2FyaWZ1LnYxLlNhdmVSZXN1bHQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSLpAQoNUmVjb25jaWxlSXRlbRIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEiIKB2RpZ2VzdHMYBCADKAsyES53YXJpZnUudjEuRGlnZXN0EiUKCGV2aWRlbmNlGAUgASgOMhMud2FyaWZ1LnYxLkV2aWRlbmNlEioKBnJhbl9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASKQoKY29tcGxldGlvbhgHIAEoCzIVLndhcmlmdS52MS5Db21wbGV0aW9uIjsKEFJlY29uY2lsZVJlcXVlc3QSJwoFaXRlbXMYASADKAsyGC53YXJpZnUudjEuUmVjb25jaWxlSXRlbSKpAQoPUmVjb25jaWxlQW5zd2VyEikKCnNldHRsZW1lbnQYASABKA4yFS53YXJpZnUudjEuU2V0dGxlbWVudBIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRISCgphdHRlbXB0X2lkGAQgASgJEh8KBXN0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlEhIKCmZpbmRpbmdfaWQYBiABKAkicwoPUmVjb25jaWxlUmVzdWx0Ei8KCXJlY29uY2lsZRgBIAEoCzIaLndhcmlmdS52MS5SZWNvbmNpbGVBbnN3ZXJIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiWgoRUmVjb25jaWxlUmVzcG9uc2USKwoHcmVzdWx0cxgBIAMoCzIaLndhcmlmdS52MS5SZWNvbmNpbGVSZXN1bHQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSIzCg1Mb29rdXBSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJIusECgtDbGFpbVJlY29yZBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRIfCgVzdGF0ZRgDIAEoDjIQLndhcmlmdS52MS5TdGF0ZRISCgphdHRlbXB0X2lkGAQgASgJEg8KB2F0dGVtcHQYBSABKA0SDQoFZmVuY2UYBiABKAMSJQoIdGFrZW92ZXIYByABKA4yEy53YXJpZnUudjEuVGFrZW92ZXISFgoOZGlnZXN0X3NjaGVtZXMYCCADKAkSLgoKY2xhaW1lZF9hdBgJIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLgoKZ3JhbnRlZF9hdBgKIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASLwoLbGVhc2VfdW50aWwYCyABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmV4cGlyZXNfYXQYDCABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmV2ZW50X3RpbWUYDSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEicKBnJlc3VsdBgOIAEoCzIXLndhcmlmdS52MS5TdG9yZWRSZXN1bHQSLQoNb25fbGVhc2VfbG9zcxgPIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIRCglvcGVyYXRpb24YECABKAkSEQoJcmVmZXJlbmNlGBEgASgJEiUKCHByb2dyZXNzGBIgASgLMhMud2FyaWZ1LnYxLlByb2dyZXNzEg4KBmZhaWxlZBgTIAEoCCJSCg5Mb29rdXBSZXNwb25zZRImCgZyZWNvcmQYASABKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSIkChBHZXRQb2xpY3lSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJIpsECgZQb2xpY3kSLQoNb25fbGVhc2VfbG9zcxgBIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIwCg5vbl91bmF2YWlsYWJsZRgCIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEjQKEXJlZGVsaXZlcnlfd2luZG93GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKCXJldGVudGlvbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1sZWFzZV9kZWZhdWx0GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKCWxlYXNlX21heBgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIrCghob2xkX21heBgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19tYXgYCCABKA0SGAoQcmVzdWx0X2J5dGVzX21heBgJIAEoDRIXCg9kaWdlc3RfcmVxdWlyZWQYCiABKAgSHwoXYWNjZXB0X25vX2NvbW1vbl9zY2hlbWUYCyABKAgSDwoHc2xpZGluZxgMIAEoCBInCgpvbl90b29fb2xkGA0gASgOMhMud2FyaWZ1LnYxLk9uVG9vT2xkEhsKE2V2ZW50X3RpbWVfcmVxdWlyZWQYDiABKAgigQIKEUdldFBvbGljeVJlc3BvbnNlEhAKCGNvbnN1bWVyGAEgASgJEiEKBnBvbGljeRgCIAEoCzIRLndhcmlmdS52MS5Qb2xpY3kSDwoHdmVyc2lvbhgDIAEoCRIQCghkZWNsYXJlZBgEIAEoCBIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEjAKDXJlZnJlc2hfYWZ0ZXIYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDgoGbGFiZWxzGAcgAygJEjgKFXJlZGVsaXZlcnlfd2luZG93X21heBgIIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbirhAQoIRGVjaXNpb24SGAoUREVDSVNJT05fVU5TUEVDSUZJRUQQABIUChBERUNJU0lPTl9HUkFOVEVEEAESFgoSREVDSVNJT05fRFVQTElDQVRFEAISGAoUREVDSVNJT05fSU5fUFJPR1JFU1MQAxIVChFERUNJU0lPTl9NSVNNQVRDSBAEEhUKEURFQ0lTSU9OX0lOX0RPVUJUEAUSFAoQREVDSVNJT05fVE9PX09MRBAGEhgKFERFQ0lTSU9OX1VOUFJPVEVDVEVEEAcSFQoRREVDSVNJT05fREVGRVJSRUQQCCpWCghUYWtlb3ZlchIYChRUQUtFT1ZFUl9VTlNQRUNJRklFRBAAEhkKFVRBS0VPVkVSX0xFQVNFX0xBUFNFRBABEhUKEVRBS0VPVkVSX1JFTEVBU0VEEAIqTwoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASFQoRT1VUQ09NRV9TVUNDRUVERUQQARIUChBPVVRDT01FX1JFSkVDVEVEEAIq6QEKDVJlc3VsdE9taXR0ZWQSHgoaUkVTVUxUX09NSVRURURfVU5TUEVDSUZJRUQQABIcChhSRVNVTFRfT01JVFRFRF9UT09fTEFSR0UQARIbChdSRVNVTFRfT01JVFRFRF9TSFJFRERFRBACEh8KG1JFU1VMVF9PTUlUVEVEX0JBVENIX0JVREdFVBADEh0KGVJFU1VMVF9PTUlUVEVEX1NUT1JFX0ZVTEwQBBIdChlSRVNVTFRfT01JVFRFRF9VTlJFQURBQkxFEAUSHgoaUkVTVUxUX09NSVRURURfVU5QUk9URUNURUQQBiqZAQoFU3RhdGUSFQoRU1RBVEVfVU5TUEVDSUZJRUQQABIQCgxTVEFURV9BQlNFTlQQARIVChFTVEFURV9JTl9QUk9HUkVTUxACEhIKDlNUQVRFX1JFTEVBU0VEEAMSEgoOU1RBVEVfSU5fRE9VQlQQBBITCg9TVEFURV9DT01QTEVURUQQBRITCg9TVEFURV9GT1JHT1RURU4QBipdCgZTdGF0dXMSFgoSU1RBVFVTX1VOU1BFQ0lGSUVEEAASDQoJU1RBVFVTX09LEAESEAoMU1RBVFVTX1NUQUxFEAISGgoWU1RBVFVTX1JFU1VMVF9DT05GTElDVBADKl8KC09uTGVhc2VMb3NzEh0KGU9OX0xFQVNFX0xPU1NfVU5TUEVDSUZJRUQQABIZChVPTl9MRUFTRV9MT1NTX1JFR1JBTlQQARIWChJPTl9MRUFTRV9MT1NTX0hPTEQQAiptCg1PblVuYXZhaWxhYmxlEh4KGk9OX1VOQVZBSUxBQkxFX1VOU1BFQ0lGSUVEEAASHgoaT05fVU5BVkFJTEFCTEVfRkFJTF9DTE9TRUQQARIcChhPTl9VTkFWQUlMQUJMRV9GQUlMX09QRU4QAipTCghPblRvb09sZBIaChZPTl9UT09fT0xEX1VOU1BFQ0lGSUVEEAASFQoRT05fVE9PX09MRF9SRUZVU0UQARIUChBPTl9UT09fT0xEX0dSQU5UEAIqawoIRXZpZGVuY2USGAoURVZJREVOQ0VfVU5TUEVDSUZJRUQQABIQCgxFVklERU5DRV9SQU4QARIZChVFVklERU5DRV9NQVlfSEFWRV9SVU4QAhIYChRFVklERU5DRV9OT1RfU1RBUlRFRBADKpcCCgpTZXR0bGVtZW50EhoKFlNFVFRMRU1FTlRfVU5TUEVDSUZJRUQQABIYChRTRVRUTEVNRU5UX0NPTVBMRVRFRBABEhgKFFNFVFRMRU1FTlRfVU5DSEFOR0VEEAISFwoTU0VUVExFTUVOVF9SRUNPUkRFRBADEhgKFFNFVFRMRU1FTlRfUkFOX1RXSUNFEAQSFwoTU0VUVExFTUVOVF9DT05GTElDVBAFEhwKGFNFVFRMRU1FTlRfTUFZX1JVTl9UV0lDRRAGEhoKFlNFVFRMRU1FTlRfQ0FOTk9UX1RFTEwQBxIaChZTRVRUTEVNRU5UX1VOS05PV05fUlVOEAgSFwoTU0VUVExFTUVOVF9SRUxFQVNFRBAJMukFCgxDbGFpbVNlcnZpY2USPwoFQ2xhaW0SFy53YXJpZnUudjEuQ2xhaW1SZXF1ZXN0Ghgud2FyaWZ1LnYxLkNsYWltUmVzcG9uc2UiA5ACAhJOCgpCYXRjaENsYWltEhwud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXF1ZXN0Gh0ud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXNwb25zZSIDkAICEkgKCENvbXBsZXRlEhoud2FyaWZ1LnYxLkNvbXBsZXRlUmVxdWVzdBobLndhcmlmdS52MS5Db21wbGV0ZVJlc3BvbnNlIgOQAgISVwoNQmF0Y2hDb21wbGV0ZRIfLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVxdWVzdBogLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVzcG9uc2UiA5ACAhJCCgZFeHRlbmQSGC53YXJpZnUudjEuRXh0ZW5kUmVxdWVzdBoZLndhcmlmdS52MS5FeHRlbmRSZXNwb25zZSIDkAICEkUKB1JlbGVhc2USGS53YXJpZnUudjEuUmVsZWFzZVJlcXVlc3QaGi53YXJpZnUudjEuUmVsZWFzZVJlc3BvbnNlIgOQAgISPAoEU2F2ZRIWLndhcmlmdS52MS5TYXZlUmVxdWVzdBoXLndhcmlmdS52MS5TYXZlUmVzcG9uc2UiA5ACAhJLCglSZWNvbmNpbGUSGy53YXJpZnUudjEuUmVjb25jaWxlUmVxdWVzdBocLndhcmlmdS52MS5SZWNvbmNpbGVSZXNwb25zZSIDkAICEkIKBkxvb2t1cBIYLndhcmlmdS52MS5Mb29rdXBSZXF1ZXN0Ghkud2FyaWZ1LnYxLkxvb2t1cFJlc3BvbnNlIgOQAgESSwoJR2V0UG9saWN5Ehsud2FyaWZ1LnYxLkdldFBvbGljeVJlcXVlc3QaHC53YXJpZnUudjEuR2V0UG9saWN5UmVzcG9uc2UiA5ACAUI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
+  fileDesc("ChV3YXJpZnUvdjEvY2xhaW0ucHJvdG8SCXdhcmlmdS52MSInCgZEaWdlc3QSDgoGc2NoZW1lGAEgASgJEg0KBXZhbHVlGAIgASgMIogCCgpDb21wbGV0aW9uEiMKB291dGNvbWUYASABKA4yEi53YXJpZnUudjEuT3V0Y29tZRIOCgZyZXN1bHQYAiABKAwSFAoMY29udGVudF90eXBlGAMgASgJEjUKCG1ldGFkYXRhGAQgAygLMiMud2FyaWZ1LnYxLkNvbXBsZXRpb24uTWV0YWRhdGFFbnRyeRIwCg5yZXN1bHRfb21pdHRlZBgFIAEoDjIYLndhcmlmdS52MS5SZXN1bHRPbWl0dGVkEhUKDXJlc3VsdF9zaGEyNTYYBiABKAwaLwoNTWV0YWRhdGFFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIqcCCgxTdG9yZWRSZXN1bHQSIwoHb3V0Y29tZRgBIAEoDjISLndhcmlmdS52MS5PdXRjb21lEg4KBnJlc3VsdBgCIAEoDBIUCgxjb250ZW50X3R5cGUYAyABKAkSNwoIbWV0YWRhdGEYBCADKAsyJS53YXJpZnUudjEuU3RvcmVkUmVzdWx0Lk1ldGFkYXRhRW50cnkSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIwCgxjb21wbGV0ZWRfYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wGi8KDU1ldGFkYXRhRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASLBBQoMQ2xhaW1SZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSIgoHZGlnZXN0cxgEIAMoCzIRLndhcmlmdS52MS5EaWdlc3QSMwoKZXZlbnRfdGltZRgFIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXBIAIgBARItCgVsZWFzZRgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbkgBiAEBEiwKBHdhaXQYByABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAogBARIlCgZyZWNvcmQYCCABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbhIwCg5vbl91bmF2YWlsYWJsZRgJIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEhYKDmhpc3Rvcnlfd29ya2VyGAogASgJEhgKEGhpc3RvcnlfdHJhY2VfaWQYCyABKAkSGQoRaGlzdG9yeV9vcGVyYXRpb24YDCABKAkSGQoRaGlzdG9yeV9yZWZlcmVuY2UYDSABKAkSFQoNcmVjb3Zlcl9mZW5jZRgOIAEoAxIQCghvYnNlcnZlZBgPIAEoCBIXCg9oYXNfYWx0ZXJuYXRpdmUYECABKAgSOQoRcmVkZWxpdmVyeV93aW5kb3cYESABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IA4gBARIdCgRnYXRlGBIgASgLMg8ud2FyaWZ1LnYxLkdhdGUSLgoPcmVjb3ZlcmVkX3N0ZXBzGBMgAygLMhUud2FyaWZ1LnYxLlN0ZXBSZXBvcnRCDQoLX2V2ZW50X3RpbWVCCAoGX2xlYXNlQgcKBV93YWl0QhQKEl9yZWRlbGl2ZXJ5X3dpbmRvdyKTAQoKU3RlcFJlcG9ydBIMCgRuYW1lGAEgASgJEiUKBnN0YXR1cxgCIAEoDjIVLndhcmlmdS52MS5TdGVwU3RhdHVzEg4KBm51bWJlchgDIAEoDRIOCgZyZXN1bHQYBCABKAwSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZCLiAQoEU3RlcBIMCgRuYW1lGAEgASgJEiUKBnN0YXR1cxgCIAEoDjIVLndhcmlmdS52MS5TdGVwU3RhdHVzEg4KBm51bWJlchgDIAEoDRIOCgZyZXN1bHQYBCABKAwSMAoOcmVzdWx0X29taXR0ZWQYBSABKA4yGC53YXJpZnUudjEuUmVzdWx0T21pdHRlZBIsCghzYXZlZF9hdBgGIAEoCzIaLmdvb2dsZS5wcm90b2J1Zi5UaW1lc3RhbXASJQoGc291cmNlGAcgASgOMhUud2FyaWZ1LnYxLlN0ZXBTb3VyY2UiRgoER2F0ZRITCgtjcmFzaGVzX21heBgBIAEoDRIPCgdyZXN0YXJ0GAIgASgIEhgKEGV4cGVjdGVkX2F0dGVtcHQYAyABKA0inwEKCFByb2dyZXNzEg8KB2NyYXNoZXMYASABKA0SDwoHYXR0ZW1wdBgCIAEoDRImCgNhZ2UYAyABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SKQoGZHVlX2luGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhAKCGdpdmVuX3VwGAUgASgIEgwKBG5vdGUYBiABKAwi0wEKBUdyYW50Eg0KBWZlbmNlGAEgASgDEg8KB2F0dGVtcHQYAiABKA0SJQoIdGFrZW92ZXIYAyABKA4yEy53YXJpZnUudjEuVGFrZW92ZXISMgoPbGVhc2VfcmVtYWluaW5nGAQgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEhAKCHJlY29yZGVkGAUgASgIEhIKCmF0dGVtcHRfaWQYBiABKAkSKQoGd2FpdGVkGAcgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uIk8KBURvdWJ0Eg0KBWZlbmNlGAEgASgDEg8KB2F0dGVtcHQYAiABKA0SJgoDYWdlGAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uItgDCg1DbGFpbVJlc3BvbnNlEiUKCGRlY2lzaW9uGAEgASgOMhMud2FyaWZ1LnYxLkRlY2lzaW9uEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhUKCGFjY2VwdGVkGAQgASgISACIAQESGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIfCgVncmFudBgGIAEoCzIQLndhcmlmdS52MS5HcmFudBInCgZyZXN1bHQYByABKAsyFy53YXJpZnUudjEuU3RvcmVkUmVzdWx0EhMKC293bl9hdHRlbXB0GAggASgIEi4KC3JldHJ5X2FmdGVyGAkgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEi4KCmV4cGlyZXNfYXQYCiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEh8KBWRvdWJ0GAsgASgLMhAud2FyaWZ1LnYxLkRvdWJ0EiUKCHByb2dyZXNzGAwgASgLMhMud2FyaWZ1LnYxLlByb2dyZXNzEh4KBXN0ZXBzGA0gAygLMg8ud2FyaWZ1LnYxLlN0ZXASFwoPcmVjb3JkX2NvbnN1bWVyGA4gASgJQgsKCV9hY2NlcHRlZCI7ChFCYXRjaENsYWltUmVxdWVzdBImCgVpdGVtcxgBIAMoCzIXLndhcmlmdS52MS5DbGFpbVJlcXVlc3QibgoQQmF0Y2hDbGFpbVJlc3VsdBIpCgVjbGFpbRgBIAEoCzIYLndhcmlmdS52MS5DbGFpbVJlc3BvbnNlSAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IkIKEkJhdGNoQ2xhaW1SZXNwb25zZRIsCgdyZXN1bHRzGAEgAygLMhsud2FyaWZ1LnYxLkJhdGNoQ2xhaW1SZXN1bHQigwEKD0NvbXBsZXRlUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDEikKCmNvbXBsZXRpb24YBSABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbiLoAQoQQ29tcGxldGVSZXNwb25zZRIhCgZzdGF0dXMYASABKA4yES53YXJpZnUudjEuU3RhdHVzEhAKCGNvbnN1bWVyGAIgASgJEhAKCGV2ZW50X2lkGAMgASgJEhUKCGFjY2VwdGVkGAQgASgISACIAQESGAoQcHJvdG9jb2xfdmVyc2lvbhgFIAEoDRIfCgVzdGF0ZRgGIAEoDjIQLndhcmlmdS52MS5TdGF0ZRIuCgpleHBpcmVzX2F0GAcgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcEILCglfYWNjZXB0ZWQiQQoUQmF0Y2hDb21wbGV0ZVJlcXVlc3QSKQoFaXRlbXMYASADKAsyGi53YXJpZnUudjEuQ29tcGxldGVSZXF1ZXN0IncKE0JhdGNoQ29tcGxldGVSZXN1bHQSLwoIY29tcGxldGUYASABKAsyGy53YXJpZnUudjEuQ29tcGxldGVSZXNwb25zZUgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJIChVCYXRjaENvbXBsZXRlUmVzcG9uc2USLwoHcmVzdWx0cxgBIAMoCzIeLndhcmlmdS52MS5CYXRjaENvbXBsZXRlUmVzdWx0IowBCgpFeHRlbmRJdGVtEhAKCGNvbnN1bWVyGAEgASgJEhAKCGV2ZW50X2lkGAIgASgJEhIKCmF0dGVtcHRfaWQYAyABKAkSDQoFZmVuY2UYBCABKAMSLQoFbGVhc2UYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb25IAIgBAUIICgZfbGVhc2UiNQoNRXh0ZW5kUmVxdWVzdBIkCgVpdGVtcxgBIAMoCzIVLndhcmlmdS52MS5FeHRlbmRJdGVtIqoBCgxFeHRlbmRBbnN3ZXISIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIfCgVzdGF0ZRgEIAEoDjIQLndhcmlmdS52MS5TdGF0ZRIyCg9sZWFzZV9yZW1haW5pbmcYBSABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24iagoMRXh0ZW5kUmVzdWx0EikKBmV4dGVuZBgBIAEoCzIXLndhcmlmdS52MS5FeHRlbmRBbnN3ZXJIABIlCgVlcnJvchgCIAEoCzIULndhcmlmdS52MS5JdGVtRXJyb3JIAEIICgZyZXN1bHQiVAoORXh0ZW5kUmVzcG9uc2USKAoHcmVzdWx0cxgBIAMoCzIXLndhcmlmdS52MS5FeHRlbmRSZXN1bHQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSJXCg5SZWxlYXNlUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDIpMBCg9SZWxlYXNlUmVzcG9uc2USIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIYChBwcm90b2NvbF92ZXJzaW9uGAQgASgNEh8KBXN0YXRlGAUgASgOMhAud2FyaWZ1LnYxLlN0YXRlImQKB0ZhaWx1cmUSKQoGZHVlX2luGAEgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEg8KB2dpdmVfdXAYAiABKAgSDAoEbm90ZRgDIAEoDBIPCgdyZWxlYXNlGAQgASgIIpwBCghTYXZlSXRlbRIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCRISCgphdHRlbXB0X2lkGAMgASgJEg0KBWZlbmNlGAQgASgDEiMKB2ZhaWx1cmUYBSABKAsyEi53YXJpZnUudjEuRmFpbHVyZRIkCgVzdGVwcxgGIAMoCzIVLndhcmlmdS52MS5TdGVwUmVwb3J0IjEKC1NhdmVSZXF1ZXN0EiIKBWl0ZW1zGAEgAygLMhMud2FyaWZ1LnYxLlNhdmVJdGVtInQKClNhdmVBbnN3ZXISIQoGc3RhdHVzGAEgASgOMhEud2FyaWZ1LnYxLlN0YXR1cxIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIfCgVzdGF0ZRgEIAEoDjIQLndhcmlmdS52MS5TdGF0ZSJkCgpTYXZlUmVzdWx0EiUKBHNhdmUYASABKAsyFS53YXJpZnUudjEuU2F2ZUFuc3dlckgAEiUKBWVycm9yGAIgASgLMhQud2FyaWZ1LnYxLkl0ZW1FcnJvckgAQggKBnJlc3VsdCJQCgxTYXZlUmVzcG9uc2USJgoHcmVzdWx0cxgBIAMoCzIVLndhcmlmdS52MS5TYXZlUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0i6QEKDVJlY29uY2lsZUl0ZW0SEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSEgoKYXR0ZW1wdF9pZBgDIAEoCRIiCgdkaWdlc3RzGAQgAygLMhEud2FyaWZ1LnYxLkRpZ2VzdBIlCghldmlkZW5jZRgFIAEoDjITLndhcmlmdS52MS5FdmlkZW5jZRIqCgZyYW5fYXQYBiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEikKCmNvbXBsZXRpb24YByABKAsyFS53YXJpZnUudjEuQ29tcGxldGlvbiI7ChBSZWNvbmNpbGVSZXF1ZXN0EicKBWl0ZW1zGAEgAygLMhgud2FyaWZ1LnYxLlJlY29uY2lsZUl0ZW0iqQEKD1JlY29uY2lsZUFuc3dlchIpCgpzZXR0bGVtZW50GAEgASgOMhUud2FyaWZ1LnYxLlNldHRsZW1lbnQSEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSEgoKYXR0ZW1wdF9pZBgEIAEoCRIfCgVzdGF0ZRgFIAEoDjIQLndhcmlmdS52MS5TdGF0ZRISCgpmaW5kaW5nX2lkGAYgASgJInMKD1JlY29uY2lsZVJlc3VsdBIvCglyZWNvbmNpbGUYASABKAsyGi53YXJpZnUudjEuUmVjb25jaWxlQW5zd2VySAASJQoFZXJyb3IYAiABKAsyFC53YXJpZnUudjEuSXRlbUVycm9ySABCCAoGcmVzdWx0IloKEVJlY29uY2lsZVJlc3BvbnNlEisKB3Jlc3VsdHMYASADKAsyGi53YXJpZnUudjEuUmVjb25jaWxlUmVzdWx0EhgKEHByb3RvY29sX3ZlcnNpb24YAiABKA0iMwoNTG9va3VwUmVxdWVzdBIQCghjb25zdW1lchgBIAEoCRIQCghldmVudF9pZBgCIAEoCSKLBQoLQ2xhaW1SZWNvcmQSEAoIY29uc3VtZXIYASABKAkSEAoIZXZlbnRfaWQYAiABKAkSHwoFc3RhdGUYAyABKA4yEC53YXJpZnUudjEuU3RhdGUSEgoKYXR0ZW1wdF9pZBgEIAEoCRIPCgdhdHRlbXB0GAUgASgNEg0KBWZlbmNlGAYgASgDEiUKCHRha2VvdmVyGAcgASgOMhMud2FyaWZ1LnYxLlRha2VvdmVyEhYKDmRpZ2VzdF9zY2hlbWVzGAggAygJEi4KCmNsYWltZWRfYXQYCSABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi4KCmdyYW50ZWRfYXQYCiABKAsyGi5nb29nbGUucHJvdG9idWYuVGltZXN0YW1wEi8KC2xlYXNlX3VudGlsGAsgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpleHBpcmVzX2F0GAwgASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBIuCgpldmVudF90aW1lGA0gASgLMhouZ29vZ2xlLnByb3RvYnVmLlRpbWVzdGFtcBInCgZyZXN1bHQYDiABKAsyFy53YXJpZnUudjEuU3RvcmVkUmVzdWx0Ei0KDW9uX2xlYXNlX2xvc3MYDyABKA4yFi53YXJpZnUudjEuT25MZWFzZUxvc3MSEQoJb3BlcmF0aW9uGBAgASgJEhEKCXJlZmVyZW5jZRgRIAEoCRIlCghwcm9ncmVzcxgSIAEoCzITLndhcmlmdS52MS5Qcm9ncmVzcxIOCgZmYWlsZWQYEyABKAgSHgoFc3RlcHMYFCADKAsyDy53YXJpZnUudjEuU3RlcCJSCg5Mb29rdXBSZXNwb25zZRImCgZyZWNvcmQYASABKAsyFi53YXJpZnUudjEuQ2xhaW1SZWNvcmQSGAoQcHJvdG9jb2xfdmVyc2lvbhgCIAEoDSIkChBHZXRQb2xpY3lSZXF1ZXN0EhAKCGNvbnN1bWVyGAEgASgJIpsECgZQb2xpY3kSLQoNb25fbGVhc2VfbG9zcxgBIAEoDjIWLndhcmlmdS52MS5PbkxlYXNlTG9zcxIwCg5vbl91bmF2YWlsYWJsZRgCIAEoDjIYLndhcmlmdS52MS5PblVuYXZhaWxhYmxlEjQKEXJlZGVsaXZlcnlfd2luZG93GAMgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKCXJldGVudGlvbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIwCg1sZWFzZV9kZWZhdWx0GAUgASgLMhkuZ29vZ2xlLnByb3RvYnVmLkR1cmF0aW9uEiwKCWxlYXNlX21heBgGIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIrCghob2xkX21heBgHIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19tYXgYCCABKA0SGAoQcmVzdWx0X2J5dGVzX21heBgJIAEoDRIXCg9kaWdlc3RfcmVxdWlyZWQYCiABKAgSHwoXYWNjZXB0X25vX2NvbW1vbl9zY2hlbWUYCyABKAgSDwoHc2xpZGluZxgMIAEoCBInCgpvbl90b29fb2xkGA0gASgOMhMud2FyaWZ1LnYxLk9uVG9vT2xkEhsKE2V2ZW50X3RpbWVfcmVxdWlyZWQYDiABKAgigQIKEUdldFBvbGljeVJlc3BvbnNlEhAKCGNvbnN1bWVyGAEgASgJEiEKBnBvbGljeRgCIAEoCzIRLndhcmlmdS52MS5Qb2xpY3kSDwoHdmVyc2lvbhgDIAEoCRIQCghkZWNsYXJlZBgEIAEoCBIYChBwcm90b2NvbF92ZXJzaW9uGAUgASgNEjAKDXJlZnJlc2hfYWZ0ZXIYBiABKAsyGS5nb29nbGUucHJvdG9idWYuRHVyYXRpb24SDgoGbGFiZWxzGAcgAygJEjgKFXJlZGVsaXZlcnlfd2luZG93X21heBgIIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbirhAQoIRGVjaXNpb24SGAoUREVDSVNJT05fVU5TUEVDSUZJRUQQABIUChBERUNJU0lPTl9HUkFOVEVEEAESFgoSREVDSVNJT05fRFVQTElDQVRFEAISGAoUREVDSVNJT05fSU5fUFJPR1JFU1MQAxIVChFERUNJU0lPTl9NSVNNQVRDSBAEEhUKEURFQ0lTSU9OX0lOX0RPVUJUEAUSFAoQREVDSVNJT05fVE9PX09MRBAGEhgKFERFQ0lTSU9OX1VOUFJPVEVDVEVEEAcSFQoRREVDSVNJT05fREVGRVJSRUQQCCpWCghUYWtlb3ZlchIYChRUQUtFT1ZFUl9VTlNQRUNJRklFRBAAEhkKFVRBS0VPVkVSX0xFQVNFX0xBUFNFRBABEhUKEVRBS0VPVkVSX1JFTEVBU0VEEAIqTwoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASFQoRT1VUQ09NRV9TVUNDRUVERUQQARIUChBPVVRDT01FX1JFSkVDVEVEEAIq6QEKDVJlc3VsdE9taXR0ZWQSHgoaUkVTVUxUX09NSVRURURfVU5TUEVDSUZJRUQQABIcChhSRVNVTFRfT01JVFRFRF9UT09fTEFSR0UQARIbChdSRVNVTFRfT01JVFRFRF9TSFJFRERFRBACEh8KG1JFU1VMVF9PTUlUVEVEX0JBVENIX0JVREdFVBADEh0KGVJFU1VMVF9PTUlUVEVEX1NUT1JFX0ZVTEwQBBIdChlSRVNVTFRfT01JVFRFRF9VTlJFQURBQkxFEAUSHgoaUkVTVUxUX09NSVRURURfVU5QUk9URUNURUQQBiqZAQoFU3RhdGUSFQoRU1RBVEVfVU5TUEVDSUZJRUQQABIQCgxTVEFURV9BQlNFTlQQARIVChFTVEFURV9JTl9QUk9HUkVTUxACEhIKDlNUQVRFX1JFTEVBU0VEEAMSEgoOU1RBVEVfSU5fRE9VQlQQBBITCg9TVEFURV9DT01QTEVURUQQBRITCg9TVEFURV9GT1JHT1RURU4QBipdCgZTdGF0dXMSFgoSU1RBVFVTX1VOU1BFQ0lGSUVEEAASDQoJU1RBVFVTX09LEAESEAoMU1RBVFVTX1NUQUxFEAISGgoWU1RBVFVTX1JFU1VMVF9DT05GTElDVBADKl8KC09uTGVhc2VMb3NzEh0KGU9OX0xFQVNFX0xPU1NfVU5TUEVDSUZJRUQQABIZChVPTl9MRUFTRV9MT1NTX1JFR1JBTlQQARIWChJPTl9MRUFTRV9MT1NTX0hPTEQQAiptCg1PblVuYXZhaWxhYmxlEh4KGk9OX1VOQVZBSUxBQkxFX1VOU1BFQ0lGSUVEEAASHgoaT05fVU5BVkFJTEFCTEVfRkFJTF9DTE9TRUQQARIcChhPTl9VTkFWQUlMQUJMRV9GQUlMX09QRU4QAipTCghPblRvb09sZBIaChZPTl9UT09fT0xEX1VOU1BFQ0lGSUVEEAASFQoRT05fVE9PX09MRF9SRUZVU0UQARIUChBPTl9UT09fT0xEX0dSQU5UEAIqdwoKU3RlcFN0YXR1cxIbChdTVEVQX1NUQVRVU19VTlNQRUNJRklFRBAAEhcKE1NURVBfU1RBVFVTX1NUQVJURUQQARIYChRTVEVQX1NUQVRVU19GSU5JU0hFRBACEhkKFVNURVBfU1RBVFVTX05PX0VGRkVDVBADKnMKClN0ZXBTb3VyY2USGwoXU1RFUF9TT1VSQ0VfVU5TUEVDSUZJRUQQABIWChJTVEVQX1NPVVJDRV9XT1JLRVIQARIWChJTVEVQX1NPVVJDRV9MT09LVVAQAhIYChRTVEVQX1NPVVJDRV9PUEVSQVRPUhADKmsKCEV2aWRlbmNlEhgKFEVWSURFTkNFX1VOU1BFQ0lGSUVEEAASEAoMRVZJREVOQ0VfUkFOEAESGQoVRVZJREVOQ0VfTUFZX0hBVkVfUlVOEAISGAoURVZJREVOQ0VfTk9UX1NUQVJURUQQAyqXAgoKU2V0dGxlbWVudBIaChZTRVRUTEVNRU5UX1VOU1BFQ0lGSUVEEAASGAoUU0VUVExFTUVOVF9DT01QTEVURUQQARIYChRTRVRUTEVNRU5UX1VOQ0hBTkdFRBACEhcKE1NFVFRMRU1FTlRfUkVDT1JERUQQAxIYChRTRVRUTEVNRU5UX1JBTl9UV0lDRRAEEhcKE1NFVFRMRU1FTlRfQ09ORkxJQ1QQBRIcChhTRVRUTEVNRU5UX01BWV9SVU5fVFdJQ0UQBhIaChZTRVRUTEVNRU5UX0NBTk5PVF9URUxMEAcSGgoWU0VUVExFTUVOVF9VTktOT1dOX1JVThAIEhcKE1NFVFRMRU1FTlRfUkVMRUFTRUQQCTLpBQoMQ2xhaW1TZXJ2aWNlEj8KBUNsYWltEhcud2FyaWZ1LnYxLkNsYWltUmVxdWVzdBoYLndhcmlmdS52MS5DbGFpbVJlc3BvbnNlIgOQAgISTgoKQmF0Y2hDbGFpbRIcLndhcmlmdS52MS5CYXRjaENsYWltUmVxdWVzdBodLndhcmlmdS52MS5CYXRjaENsYWltUmVzcG9uc2UiA5ACAhJICghDb21wbGV0ZRIaLndhcmlmdS52MS5Db21wbGV0ZVJlcXVlc3QaGy53YXJpZnUudjEuQ29tcGxldGVSZXNwb25zZSIDkAICElcKDUJhdGNoQ29tcGxldGUSHy53YXJpZnUudjEuQmF0Y2hDb21wbGV0ZVJlcXVlc3QaIC53YXJpZnUudjEuQmF0Y2hDb21wbGV0ZVJlc3BvbnNlIgOQAgISQgoGRXh0ZW5kEhgud2FyaWZ1LnYxLkV4dGVuZFJlcXVlc3QaGS53YXJpZnUudjEuRXh0ZW5kUmVzcG9uc2UiA5ACAhJFCgdSZWxlYXNlEhkud2FyaWZ1LnYxLlJlbGVhc2VSZXF1ZXN0Ghoud2FyaWZ1LnYxLlJlbGVhc2VSZXNwb25zZSIDkAICEjwKBFNhdmUSFi53YXJpZnUudjEuU2F2ZVJlcXVlc3QaFy53YXJpZnUudjEuU2F2ZVJlc3BvbnNlIgOQAgISSwoJUmVjb25jaWxlEhsud2FyaWZ1LnYxLlJlY29uY2lsZVJlcXVlc3QaHC53YXJpZnUudjEuUmVjb25jaWxlUmVzcG9uc2UiA5ACAhJCCgZMb29rdXASGC53YXJpZnUudjEuTG9va3VwUmVxdWVzdBoZLndhcmlmdS52MS5Mb29rdXBSZXNwb25zZSIDkAIBEksKCUdldFBvbGljeRIbLndhcmlmdS52MS5HZXRQb2xpY3lSZXF1ZXN0Ghwud2FyaWZ1LnYxLkdldFBvbGljeVJlc3BvbnNlIgOQAgFCNVozZ2l0aHViLmNvbS93YXJpZnUvd2FyaWZ1L2FwaS9nZW4vd2FyaWZ1L3YxO3dhcmlmdXYxYgZwcm90bzM", [file_google_protobuf_duration, file_google_protobuf_timestamp, file_warifu_v1_error]);
 
 /**
  * Digest is a fingerprint of an event's content. The server compares digests of the
@@ -314,6 +314,15 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
    * @generated from field: warifu.v1.Gate gate = 18;
    */
   gate?: Gate | undefined;
+
+  /**
+   * With recover_fence, what the lookups of the event's open steps have found: FINISHED or
+   * NO_EFFECT for each. The event stays in doubt unless they cover every open step. A claim
+   * with record never recovers an event that has steps.
+   *
+   * @generated from field: repeated warifu.v1.StepReport recovered_steps = 19;
+   */
+  recoveredSteps: StepReport[];
 };
 
 /**
@@ -322,6 +331,113 @@ export type ClaimRequest = Message<"warifu.v1.ClaimRequest"> & {
  */
 export const ClaimRequestSchema: GenMessage<ClaimRequest> = /*@__PURE__*/
   messageDesc(file_warifu_v1_claim, 3);
+
+/**
+ * StepReport changes the status of one step. An event has at most 100 steps.
+ *
+ * @generated from message warifu.v1.StepReport
+ */
+export type StepReport = Message<"warifu.v1.StepReport"> & {
+  /**
+   * The step's name, 1-128 bytes of UTF-8 without control characters. It is stored unencrypted.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: warifu.v1.StepStatus status = 2;
+   */
+  status: StepStatus;
+
+  /**
+   * In a save, required with STARTED and NO_EFFECT. A start has the number that the grant shows
+   * for the step, plus 1. NO_EFFECT repeats the number of its start. A delayed or resent
+   * report therefore undoes no later one.
+   *
+   * @generated from field: uint32 number = 3;
+   */
+  number: number;
+
+  /**
+   * With FINISHED, the step's result. The SDKs send JSON. An event's step results share the
+   * consumer's result limit. A step whose result does not fit is stored as finished without it.
+   *
+   * @generated from field: bytes result = 4;
+   */
+  result: Uint8Array;
+
+  /**
+   * With FINISHED, RESULT_OMITTED_TOO_LARGE if the result is left out.
+   *
+   * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
+   */
+  resultOmitted: ResultOmitted;
+};
+
+/**
+ * Describes the message warifu.v1.StepReport.
+ * Use `create(StepReportSchema)` to create a new message.
+ */
+export const StepReportSchema: GenMessage<StepReport> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 4);
+
+/**
+ * Step is what an event's record keeps about one of its steps.
+ *
+ * @generated from message warifu.v1.Step
+ */
+export type Step = Message<"warifu.v1.Step"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: warifu.v1.StepStatus status = 2;
+   */
+  status: StepStatus;
+
+  /**
+   * The number of its latest start, or 0 if no start was saved.
+   *
+   * @generated from field: uint32 number = 3;
+   */
+  number: number;
+
+  /**
+   * With FINISHED, the result. Only a grant and Lookup return it, until the event is completed.
+   *
+   * @generated from field: bytes result = 4;
+   */
+  result: Uint8Array;
+
+  /**
+   * Why the result is missing. After BATCH_BUDGET, resend the claim with Claim.
+   *
+   * @generated from field: warifu.v1.ResultOmitted result_omitted = 5;
+   */
+  resultOmitted: ResultOmitted;
+
+  /**
+   * When the step got its status.
+   *
+   * @generated from field: google.protobuf.Timestamp saved_at = 6;
+   */
+  savedAt?: Timestamp | undefined;
+
+  /**
+   * @generated from field: warifu.v1.StepSource source = 7;
+   */
+  source: StepSource;
+};
+
+/**
+ * Describes the message warifu.v1.Step.
+ * Use `create(StepSchema)` to create a new message.
+ */
+export const StepSchema: GenMessage<Step> = /*@__PURE__*/
+  messageDesc(file_warifu_v1_claim, 5);
 
 /**
  * Gate makes a claim conditional on the event's progress. The SDKs' consumer loop sends one.
@@ -358,7 +474,7 @@ export type Gate = Message<"warifu.v1.Gate"> & {
  * Use `create(GateSchema)` to create a new message.
  */
 export const GateSchema: GenMessage<Gate> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 4);
+  messageDesc(file_warifu_v1_claim, 6);
 
 /**
  * Progress is what an unfinished record keeps about its earlier grants. A completion drops it.
@@ -415,7 +531,7 @@ export type Progress = Message<"warifu.v1.Progress"> & {
  * Use `create(ProgressSchema)` to create a new message.
  */
 export const ProgressSchema: GenMessage<Progress> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 5);
+  messageDesc(file_warifu_v1_claim, 7);
 
 /**
  * Grant is an attempt's permission to process an event.
@@ -479,7 +595,7 @@ export type Grant = Message<"warifu.v1.Grant"> & {
  * Use `create(GrantSchema)` to create a new message.
  */
 export const GrantSchema: GenMessage<Grant> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 6);
+  messageDesc(file_warifu_v1_claim, 8);
 
 /**
  * Doubt describes the attempt whose outcome is unknown. To recover its event, wait until
@@ -515,7 +631,7 @@ export type Doubt = Message<"warifu.v1.Doubt"> & {
  * Use `create(DoubtSchema)` to create a new message.
  */
 export const DoubtSchema: GenMessage<Doubt> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 7);
+  messageDesc(file_warifu_v1_claim, 9);
 
 /**
  * @generated from message warifu.v1.ClaimResponse
@@ -602,6 +718,21 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
    * @generated from field: warifu.v1.Progress progress = 12;
    */
   progress?: Progress | undefined;
+
+  /**
+   * With GRANTED, the event's steps. With doubt, the same without their results.
+   *
+   * @generated from field: repeated warifu.v1.Step steps = 13;
+   */
+  steps: Step[];
+
+  /**
+   * With GRANTED and IN_DOUBT, the consumer that has the record, if the request named an alias.
+   * Derive a step's key from this name, so that a rename does not change the key.
+   *
+   * @generated from field: string record_consumer = 14;
+   */
+  recordConsumer: string;
 };
 
 /**
@@ -609,7 +740,7 @@ export type ClaimResponse = Message<"warifu.v1.ClaimResponse"> & {
  * Use `create(ClaimResponseSchema)` to create a new message.
  */
 export const ClaimResponseSchema: GenMessage<ClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 8);
+  messageDesc(file_warifu_v1_claim, 10);
 
 /**
  * @generated from message warifu.v1.BatchClaimRequest
@@ -626,7 +757,7 @@ export type BatchClaimRequest = Message<"warifu.v1.BatchClaimRequest"> & {
  * Use `create(BatchClaimRequestSchema)` to create a new message.
  */
 export const BatchClaimRequestSchema: GenMessage<BatchClaimRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 9);
+  messageDesc(file_warifu_v1_claim, 11);
 
 /**
  * BatchClaimResult is the decision or error for one item.
@@ -657,7 +788,7 @@ export type BatchClaimResult = Message<"warifu.v1.BatchClaimResult"> & {
  * Use `create(BatchClaimResultSchema)` to create a new message.
  */
 export const BatchClaimResultSchema: GenMessage<BatchClaimResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 10);
+  messageDesc(file_warifu_v1_claim, 12);
 
 /**
  * @generated from message warifu.v1.BatchClaimResponse
@@ -676,7 +807,7 @@ export type BatchClaimResponse = Message<"warifu.v1.BatchClaimResponse"> & {
  * Use `create(BatchClaimResponseSchema)` to create a new message.
  */
 export const BatchClaimResponseSchema: GenMessage<BatchClaimResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 11);
+  messageDesc(file_warifu_v1_claim, 13);
 
 /**
  * @generated from message warifu.v1.CompleteRequest
@@ -713,7 +844,7 @@ export type CompleteRequest = Message<"warifu.v1.CompleteRequest"> & {
  * Use `create(CompleteRequestSchema)` to create a new message.
  */
 export const CompleteRequestSchema: GenMessage<CompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 12);
+  messageDesc(file_warifu_v1_claim, 14);
 
 /**
  * @generated from message warifu.v1.CompleteResponse
@@ -762,7 +893,7 @@ export type CompleteResponse = Message<"warifu.v1.CompleteResponse"> & {
  * Use `create(CompleteResponseSchema)` to create a new message.
  */
 export const CompleteResponseSchema: GenMessage<CompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 13);
+  messageDesc(file_warifu_v1_claim, 15);
 
 /**
  * @generated from message warifu.v1.BatchCompleteRequest
@@ -779,7 +910,7 @@ export type BatchCompleteRequest = Message<"warifu.v1.BatchCompleteRequest"> & {
  * Use `create(BatchCompleteRequestSchema)` to create a new message.
  */
 export const BatchCompleteRequestSchema: GenMessage<BatchCompleteRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 14);
+  messageDesc(file_warifu_v1_claim, 16);
 
 /**
  * BatchCompleteResult is the response or error for one item.
@@ -810,7 +941,7 @@ export type BatchCompleteResult = Message<"warifu.v1.BatchCompleteResult"> & {
  * Use `create(BatchCompleteResultSchema)` to create a new message.
  */
 export const BatchCompleteResultSchema: GenMessage<BatchCompleteResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 15);
+  messageDesc(file_warifu_v1_claim, 17);
 
 /**
  * @generated from message warifu.v1.BatchCompleteResponse
@@ -827,7 +958,7 @@ export type BatchCompleteResponse = Message<"warifu.v1.BatchCompleteResponse"> &
  * Use `create(BatchCompleteResponseSchema)` to create a new message.
  */
 export const BatchCompleteResponseSchema: GenMessage<BatchCompleteResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 16);
+  messageDesc(file_warifu_v1_claim, 18);
 
 /**
  * ExtendItem identifies an attempt whose lease to renew.
@@ -870,7 +1001,7 @@ export type ExtendItem = Message<"warifu.v1.ExtendItem"> & {
  * Use `create(ExtendItemSchema)` to create a new message.
  */
 export const ExtendItemSchema: GenMessage<ExtendItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 17);
+  messageDesc(file_warifu_v1_claim, 19);
 
 /**
  * @generated from message warifu.v1.ExtendRequest
@@ -887,7 +1018,7 @@ export type ExtendRequest = Message<"warifu.v1.ExtendRequest"> & {
  * Use `create(ExtendRequestSchema)` to create a new message.
  */
 export const ExtendRequestSchema: GenMessage<ExtendRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 18);
+  messageDesc(file_warifu_v1_claim, 20);
 
 /**
  * ExtendAnswer is the result of renewing one lease.
@@ -928,7 +1059,7 @@ export type ExtendAnswer = Message<"warifu.v1.ExtendAnswer"> & {
  * Use `create(ExtendAnswerSchema)` to create a new message.
  */
 export const ExtendAnswerSchema: GenMessage<ExtendAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 19);
+  messageDesc(file_warifu_v1_claim, 21);
 
 /**
  * ExtendResult is the response or error for one item.
@@ -959,7 +1090,7 @@ export type ExtendResult = Message<"warifu.v1.ExtendResult"> & {
  * Use `create(ExtendResultSchema)` to create a new message.
  */
 export const ExtendResultSchema: GenMessage<ExtendResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 20);
+  messageDesc(file_warifu_v1_claim, 22);
 
 /**
  * @generated from message warifu.v1.ExtendResponse
@@ -983,7 +1114,7 @@ export type ExtendResponse = Message<"warifu.v1.ExtendResponse"> & {
  * Use `create(ExtendResponseSchema)` to create a new message.
  */
 export const ExtendResponseSchema: GenMessage<ExtendResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 21);
+  messageDesc(file_warifu_v1_claim, 23);
 
 /**
  * @generated from message warifu.v1.ReleaseRequest
@@ -1015,7 +1146,7 @@ export type ReleaseRequest = Message<"warifu.v1.ReleaseRequest"> & {
  * Use `create(ReleaseRequestSchema)` to create a new message.
  */
 export const ReleaseRequestSchema: GenMessage<ReleaseRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 22);
+  messageDesc(file_warifu_v1_claim, 24);
 
 /**
  * @generated from message warifu.v1.ReleaseResponse
@@ -1052,7 +1183,7 @@ export type ReleaseResponse = Message<"warifu.v1.ReleaseResponse"> & {
  * Use `create(ReleaseResponseSchema)` to create a new message.
  */
 export const ReleaseResponseSchema: GenMessage<ReleaseResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 23);
+  messageDesc(file_warifu_v1_claim, 25);
 
 /**
  * Failure reports that an attempt has ended without an outcome. It resets the event's crashes.
@@ -1084,8 +1215,8 @@ export type Failure = Message<"warifu.v1.Failure"> & {
   note: Uint8Array;
 
   /**
-   * If true, the attempt had no side effect, and its grant is released. Otherwise its lease
-   * is left to expire.
+   * If true, the attempt had no side effect outside its steps, and its grant is released. Otherwise
+   * its lease is left to expire.
    *
    * @generated from field: bool release = 4;
    */
@@ -1097,7 +1228,7 @@ export type Failure = Message<"warifu.v1.Failure"> & {
  * Use `create(FailureSchema)` to create a new message.
  */
 export const FailureSchema: GenMessage<Failure> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 24);
+  messageDesc(file_warifu_v1_claim, 26);
 
 /**
  * SaveItem is a change of progress by the attempt that holds the event.
@@ -1126,11 +1257,19 @@ export type SaveItem = Message<"warifu.v1.SaveItem"> & {
   fence: bigint;
 
   /**
-   * Required.
+   * Set either failure or steps.
    *
    * @generated from field: warifu.v1.Failure failure = 5;
    */
   failure?: Failure | undefined;
+
+  /**
+   * Reports of different steps, which are stored together or not at all. A finished step keeps its
+   * first result. The status is STALE if a start is refused, and that step must then not run.
+   *
+   * @generated from field: repeated warifu.v1.StepReport steps = 6;
+   */
+  steps: StepReport[];
 };
 
 /**
@@ -1138,7 +1277,7 @@ export type SaveItem = Message<"warifu.v1.SaveItem"> & {
  * Use `create(SaveItemSchema)` to create a new message.
  */
 export const SaveItemSchema: GenMessage<SaveItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 25);
+  messageDesc(file_warifu_v1_claim, 27);
 
 /**
  * @generated from message warifu.v1.SaveRequest
@@ -1155,7 +1294,7 @@ export type SaveRequest = Message<"warifu.v1.SaveRequest"> & {
  * Use `create(SaveRequestSchema)` to create a new message.
  */
 export const SaveRequestSchema: GenMessage<SaveRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 26);
+  messageDesc(file_warifu_v1_claim, 28);
 
 /**
  * SaveAnswer is the result of one save.
@@ -1191,7 +1330,7 @@ export type SaveAnswer = Message<"warifu.v1.SaveAnswer"> & {
  * Use `create(SaveAnswerSchema)` to create a new message.
  */
 export const SaveAnswerSchema: GenMessage<SaveAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 27);
+  messageDesc(file_warifu_v1_claim, 29);
 
 /**
  * SaveResult is the response or error for one item.
@@ -1222,7 +1361,7 @@ export type SaveResult = Message<"warifu.v1.SaveResult"> & {
  * Use `create(SaveResultSchema)` to create a new message.
  */
 export const SaveResultSchema: GenMessage<SaveResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 28);
+  messageDesc(file_warifu_v1_claim, 30);
 
 /**
  * @generated from message warifu.v1.SaveResponse
@@ -1248,7 +1387,7 @@ export type SaveResponse = Message<"warifu.v1.SaveResponse"> & {
  * Use `create(SaveResponseSchema)` to create a new message.
  */
 export const SaveResponseSchema: GenMessage<SaveResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 29);
+  messageDesc(file_warifu_v1_claim, 31);
 
 /**
  * ReconcileItem describes one run that had no grant.
@@ -1309,7 +1448,7 @@ export type ReconcileItem = Message<"warifu.v1.ReconcileItem"> & {
  * Use `create(ReconcileItemSchema)` to create a new message.
  */
 export const ReconcileItemSchema: GenMessage<ReconcileItem> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 30);
+  messageDesc(file_warifu_v1_claim, 32);
 
 /**
  * @generated from message warifu.v1.ReconcileRequest
@@ -1326,7 +1465,7 @@ export type ReconcileRequest = Message<"warifu.v1.ReconcileRequest"> & {
  * Use `create(ReconcileRequestSchema)` to create a new message.
  */
 export const ReconcileRequestSchema: GenMessage<ReconcileRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 31);
+  messageDesc(file_warifu_v1_claim, 33);
 
 /**
  * ReconcileAnswer is the result of reconciling one run.
@@ -1375,7 +1514,7 @@ export type ReconcileAnswer = Message<"warifu.v1.ReconcileAnswer"> & {
  * Use `create(ReconcileAnswerSchema)` to create a new message.
  */
 export const ReconcileAnswerSchema: GenMessage<ReconcileAnswer> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 32);
+  messageDesc(file_warifu_v1_claim, 34);
 
 /**
  * ReconcileResult is the response or error for one item.
@@ -1406,7 +1545,7 @@ export type ReconcileResult = Message<"warifu.v1.ReconcileResult"> & {
  * Use `create(ReconcileResultSchema)` to create a new message.
  */
 export const ReconcileResultSchema: GenMessage<ReconcileResult> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 33);
+  messageDesc(file_warifu_v1_claim, 35);
 
 /**
  * @generated from message warifu.v1.ReconcileResponse
@@ -1432,7 +1571,7 @@ export type ReconcileResponse = Message<"warifu.v1.ReconcileResponse"> & {
  * Use `create(ReconcileResponseSchema)` to create a new message.
  */
 export const ReconcileResponseSchema: GenMessage<ReconcileResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 34);
+  messageDesc(file_warifu_v1_claim, 36);
 
 /**
  * @generated from message warifu.v1.LookupRequest
@@ -1454,7 +1593,7 @@ export type LookupRequest = Message<"warifu.v1.LookupRequest"> & {
  * Use `create(LookupRequestSchema)` to create a new message.
  */
 export const LookupRequestSchema: GenMessage<LookupRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 35);
+  messageDesc(file_warifu_v1_claim, 37);
 
 /**
  * ClaimRecord is the stored record of one event for one consumer.
@@ -1569,6 +1708,13 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
    * @generated from field: bool failed = 19;
    */
   failed: boolean;
+
+  /**
+   * The event's steps, in the order of their first save. A completed event keeps their names and times.
+   *
+   * @generated from field: repeated warifu.v1.Step steps = 20;
+   */
+  steps: Step[];
 };
 
 /**
@@ -1576,7 +1722,7 @@ export type ClaimRecord = Message<"warifu.v1.ClaimRecord"> & {
  * Use `create(ClaimRecordSchema)` to create a new message.
  */
 export const ClaimRecordSchema: GenMessage<ClaimRecord> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 36);
+  messageDesc(file_warifu_v1_claim, 38);
 
 /**
  * @generated from message warifu.v1.LookupResponse
@@ -1600,7 +1746,7 @@ export type LookupResponse = Message<"warifu.v1.LookupResponse"> & {
  * Use `create(LookupResponseSchema)` to create a new message.
  */
 export const LookupResponseSchema: GenMessage<LookupResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 37);
+  messageDesc(file_warifu_v1_claim, 39);
 
 /**
  * @generated from message warifu.v1.GetPolicyRequest
@@ -1617,7 +1763,7 @@ export type GetPolicyRequest = Message<"warifu.v1.GetPolicyRequest"> & {
  * Use `create(GetPolicyRequestSchema)` to create a new message.
  */
 export const GetPolicyRequestSchema: GenMessage<GetPolicyRequest> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 38);
+  messageDesc(file_warifu_v1_claim, 40);
 
 /**
  * Policy is the set of rules in effect for a consumer's claims, with defaults filled in.
@@ -1713,7 +1859,7 @@ export type Policy = Message<"warifu.v1.Policy"> & {
  * Use `create(PolicySchema)` to create a new message.
  */
 export const PolicySchema: GenMessage<Policy> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 39);
+  messageDesc(file_warifu_v1_claim, 41);
 
 /**
  * @generated from message warifu.v1.GetPolicyResponse
@@ -1777,7 +1923,7 @@ export type GetPolicyResponse = Message<"warifu.v1.GetPolicyResponse"> & {
  * Use `create(GetPolicyResponseSchema)` to create a new message.
  */
 export const GetPolicyResponseSchema: GenMessage<GetPolicyResponse> = /*@__PURE__*/
-  messageDesc(file_warifu_v1_claim, 40);
+  messageDesc(file_warifu_v1_claim, 42);
 
 /**
  * Decision is the result of a claim.
@@ -2190,6 +2336,85 @@ export const OnTooOldSchema: GenEnum<OnTooOld> = /*@__PURE__*/
   enumDesc(file_warifu_v1_claim, 8);
 
 /**
+ * StepStatus says how far a step has come.
+ *
+ * @generated from enum warifu.v1.StepStatus
+ */
+export enum StepStatus {
+  /**
+   * @generated from enum value: STEP_STATUS_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The step is open: it has started, and may have had its effect. While a step is open, a
+   * release or an expired lease puts the event in doubt, even under REGRANT.
+   *
+   * @generated from enum value: STEP_STATUS_STARTED = 1;
+   */
+  STARTED = 1,
+
+  /**
+   * The step has had its effect, and must not run again.
+   *
+   * @generated from enum value: STEP_STATUS_FINISHED = 2;
+   */
+  FINISHED = 2,
+
+  /**
+   * The step's latest start had no effect, so it may run again.
+   *
+   * @generated from enum value: STEP_STATUS_NO_EFFECT = 3;
+   */
+  NO_EFFECT = 3,
+}
+
+/**
+ * Describes the enum warifu.v1.StepStatus.
+ */
+export const StepStatusSchema: GenEnum<StepStatus> = /*@__PURE__*/
+  enumDesc(file_warifu_v1_claim, 9);
+
+/**
+ * StepSource is who gave a step its status.
+ *
+ * @generated from enum warifu.v1.StepSource
+ */
+export enum StepSource {
+  /**
+   * @generated from enum value: STEP_SOURCE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The holder of a grant.
+   *
+   * @generated from enum value: STEP_SOURCE_WORKER = 1;
+   */
+  WORKER = 1,
+
+  /**
+   * The lookup of a recovering claim.
+   *
+   * @generated from enum value: STEP_SOURCE_LOOKUP = 2;
+   */
+  LOOKUP = 2,
+
+  /**
+   * An operator.
+   *
+   * @generated from enum value: STEP_SOURCE_OPERATOR = 3;
+   */
+  OPERATOR = 3,
+}
+
+/**
+ * Describes the enum warifu.v1.StepSource.
+ */
+export const StepSourceSchema: GenEnum<StepSource> = /*@__PURE__*/
+  enumDesc(file_warifu_v1_claim, 10);
+
+/**
  * Evidence is what the client knows about a run that had no grant.
  *
  * @generated from enum warifu.v1.Evidence
@@ -2230,7 +2455,7 @@ export enum Evidence {
  * Describes the enum warifu.v1.Evidence.
  */
 export const EvidenceSchema: GenEnum<Evidence> = /*@__PURE__*/
-  enumDesc(file_warifu_v1_claim, 9);
+  enumDesc(file_warifu_v1_claim, 11);
 
 /**
  * Settlement is the result of reconciling one run.
@@ -2319,7 +2544,7 @@ export enum Settlement {
  * Describes the enum warifu.v1.Settlement.
  */
 export const SettlementSchema: GenEnum<Settlement> = /*@__PURE__*/
-  enumDesc(file_warifu_v1_claim, 10);
+  enumDesc(file_warifu_v1_claim, 12);
 
 /**
  * ClaimService deduplicates events. A worker claims an event, processes it if the
@@ -2385,7 +2610,8 @@ export const ClaimService: GenService<{
     output: typeof ExtendResponseSchema;
   },
   /**
-   * Release gives up a grant without storing an outcome. The next claim is granted.
+   * Release gives up a grant without storing an outcome. The next claim is granted. While a
+   * step is open, it puts the event in doubt instead.
    *
    * @generated from rpc warifu.v1.ClaimService.Release
    */
@@ -2395,8 +2621,8 @@ export const ClaimService: GenService<{
     output: typeof ReleaseResponseSchema;
   },
   /**
-   * Save stores the progress of up to 500 attempts. It is accepted after the lease has
-   * expired too, until the event is granted again, completed or forgotten.
+   * Save stores the steps or the failure of up to 500 attempts. Only the start of a step needs
+   * an unexpired lease. The rest is accepted until the event is granted again, completed or forgotten.
    *
    * @generated from rpc warifu.v1.ClaimService.Save
    */
