@@ -228,7 +228,7 @@ BROKER_MODULES := $(patsubst %/go.mod,%,$(wildcard $(BROKERS)/*/go.mod))
 # Echo, Gin and grpc-go have separate modules for the same reason.
 FRAMEWORK_MODULES := $(filter-out $(CORE_MODULES),$(patsubst %/go.mod,%,$(wildcard sdk/go/idemhttp/*/go.mod)))
 
-MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/warifu-relay $(patsubst %/go.mod,%,$(wildcard examples/*/go.mod))
+MODULES := $(BROKER_MODULES) $(FRAMEWORK_MODULES) sdk/go/sqltx/conformance cmd/warifu-relay loadtest/peers/dbos $(patsubst %/go.mod,%,$(wildcard examples/*/go.mod))
 
 .PHONY: framework-test proxy-bench
 framework-test: ## test the HTTP middleware with Echo and Gin, the RPC interceptors, and the inbox with GORM, sqlc and JDBC

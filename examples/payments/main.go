@@ -1,5 +1,5 @@
-// Command payments kills a worker twice while it charges orders, and checks that its successors
-// charge each order once. worker.go is the application. This file plays its broker and supervisor.
+// Command payments kills a worker twice while it checks orders out, and checks that each order
+// has one of each effect. worker.go is the application. This file plays its broker and supervisor.
 package main
 
 import (
@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -45,27 +47,31 @@ type scenario struct {
 type reply struct{ order, action string }
 
 func run() error {
-	s := &scenario{provider: provider{charges: map[string]int{}}}
+	s := &scenario{provider: provider{keys: map[string]bool{}, effects: map[string]map[string]int{"reservations": {}, "charges": {}, "mails": {}}}}
 	for n := 1; n <= workers; n++ {
 		for range ordersPerWorker {
 			s.orders = append(s.orders, fmt.Sprintf("order-%02d", len(s.orders)+1))
 		}
 		fmt.Printf("worker %d gets %d orders\n", n, len(s.orders))
-		if err := s.supervise(n < workers); err != nil {
+		if err := s.supervise(n); err != nil {
 			return err
 		}
 	}
 	return s.check()
 }
 
-// supervise runs a worker process until every order is acknowledged, parked or stalled at the provider.
-func (s *scenario) supervise(kill bool) error {
-	replies := make(chan reply)
-	var stalled chan<- reply
-	if kill {
-		stalled = replies
-	}
-	server := httptest.NewServer(s.provider.handler(stalled))
+// supervise runs a worker process until every order is acknowledged or stalled at a provider.
+func (s *scenario) supervise(number int) error {
+	kill, replies := number < workers, make(chan reply)
+	server := httptest.NewServer(s.provider.handler(func(r *http.Request, point string) bool {
+		order := r.PathValue("order")
+		if !kill || point != stallPoints[(slices.Index(s.orders, order)+2*number)%len(stallPoints)] {
+			return false
+		}
+		send(r.Context(), replies, reply{order, point})
+		<-r.Context().Done()
+		return true
+	}))
 	defer server.Close()
 	var reader sync.WaitGroup
 	defer reader.Wait()
@@ -94,7 +100,10 @@ func (s *scenario) supervise(kill bool) error {
 		return errors.Join(in.Close(), worker.Wait())
 	}
 	err = errors.Join(err, worker.Process.Kill()) // SIGKILL
-	fmt.Printf("  %v, with %d charges in flight\n", worker.Wait(), s.count("STALLED"))
+	fmt.Printf("  %v\n", worker.Wait())
+	for _, point := range stallPoints {
+		fmt.Printf("  %2d orders were cut off %s\n", s.count(point), point)
+	}
 	return err
 }
 
@@ -132,18 +141,19 @@ func (s *scenario) deliver(ctx context.Context, worker *bufio.Writer, replies <-
 
 func (s *scenario) check() error {
 	var errs []error
-	p, effects := &s.provider, 0
-	for _, order := range s.orders {
-		want := "ACK"
-		if order == unsearchable {
-			want = "PARK"
-		}
-		if effects += p.charges[order]; p.charges[order] != 1 || s.replies[order] != want {
-			errs = append(errs, fmt.Errorf("%s was charged %d times and ended with %s", order, p.charges[order], s.replies[order]))
-		}
-	}
+	p := &s.provider
 	fmt.Printf("\nlookups: %d found a charge, %d found none\n", p.found, p.missing)
-	fmt.Printf("orders: %d\ndeliveries: %d\neffects: %d\nleft for an operator: %d\n", len(s.orders), s.deliveries, effects, s.count("PARK"))
+	fmt.Printf("orders: %d\ndeliveries: %d\n", len(s.orders), s.deliveries)
+	for _, kind := range []string{"reservations", "charges", "mails"} {
+		total := 0
+		for _, order := range s.orders {
+			n := p.effects[kind][order]
+			if total += n; n != 1 || s.replies[order] != "ACK" {
+				errs = append(errs, fmt.Errorf("%s has %d %s and ended with %s", order, n, kind, s.replies[order]))
+			}
+		}
+		fmt.Printf("%s: %d\n", kind, total)
+	}
 	return errors.Join(errs...)
 }
 

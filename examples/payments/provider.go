@@ -6,48 +6,63 @@ import (
 	"sync"
 )
 
-// unsearchable is the order whose charge the provider cannot look up.
-const unsearchable = "order-07"
+// The places at which a worker can be killed.
+const (
+	duringReservation = "during the reservation"
+	betweenSteps      = "between two steps"
+	beforeCharge      = "while its charge was lost"
+	duringCharge      = "while its charge went through"
+	duringMail        = "during the mail"
+)
 
-// provider is a mock payment provider. It takes no idempotency key, so a repeated request charges again.
+var stallPoints = []string{duringReservation, betweenSteps, beforeCharge, duringCharge, duringMail}
+
+// provider mocks a warehouse, a payment provider and a mail service. The payment provider ignores idempotency
+// keys, so a repeated request charges again. The other two honour them.
 type provider struct {
 	mu             sync.Mutex
-	charges        map[string]int // by order
-	requests       int
+	effects        map[string]map[string]int // by kind and order
+	keys           map[string]bool
 	found, missing int // lookups
 }
 
-// handler serves one worker. If stalled is not nil, charges get no response, about half of them go
-// through anyway, and stalled receives their orders.
-func (p *provider) handler(stalled chan<- reply) http.Handler {
+// handler serves one worker. stall may keep a request from ever getting its response.
+func (p *provider) handler(stall func(r *http.Request, point string) bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /charges/{order}", p.search)
-	mux.HandleFunc("POST /charges/{order}", func(w http.ResponseWriter, r *http.Request) {
-		order := r.PathValue("order")
-		p.mu.Lock()
-		if p.requests++; stalled == nil || p.requests%2 == 0 || order == unsearchable {
-			p.charges[order]++
-		}
-		p.mu.Unlock()
-		if stalled != nil {
-			send(r.Context(), stalled, reply{order, "STALLED"})
-			<-r.Context().Done()
-		}
-		_, _ = fmt.Fprint(w, "paid")
+	mux.HandleFunc("GET /prices/{order}", func(w http.ResponseWriter, r *http.Request) {
+		stall(r, betweenSteps)
+		_, _ = fmt.Fprint(w, "1250")
 	})
+	for kind, point := range map[string]string{"reservations": duringReservation, "charges": duringCharge, "mails": duringMail} {
+		mux.HandleFunc("POST /"+kind+"/{order}", func(w http.ResponseWriter, r *http.Request) {
+			if kind == "charges" && stall(r, beforeCharge) {
+				return
+			}
+			p.apply(kind, r)
+			stall(r, point)
+			_, _ = fmt.Fprint(w, "done")
+		})
+	}
 	return mux
+}
+
+func (p *provider) apply(kind string, r *http.Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if key := r.Header.Get("Idempotency-Key"); kind == "charges" || !p.keys[key] {
+		p.keys[key] = true
+		p.effects[kind][r.PathValue("order")]++
+	}
 }
 
 func (p *provider) search(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch order := r.PathValue("order"); {
-	case order == unsearchable:
-		w.WriteHeader(http.StatusServiceUnavailable)
-	case p.charges[order] > 0:
-		p.found++
-		_, _ = fmt.Fprint(w, "paid")
-	default:
+	if p.effects["charges"][r.PathValue("order")] == 0 {
 		p.missing++
+		return
 	}
+	p.found++
+	_, _ = fmt.Fprint(w, "done")
 }

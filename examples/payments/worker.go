@@ -34,7 +34,9 @@ func runWorker(ctx context.Context, api *providerAPI) error {
 	for deliveries.Scan() {
 		event := warifu.Event{Consumer: "payments", ID: deliveries.Text()}
 		handlers.Go(func() {
-			result, err := client.Do(ctx, event, api.charge, warifu.WithRecovery(recoveryDelay, api.findCharge))
+			ctx, done := api.watchdog.watch(ctx)
+			defer done()
+			result, err := client.Do(ctx, event, api.checkout, warifu.WithStepRecovery("charge", recoveryDelay, api.findCharge))
 			if err != nil && !errors.Is(err, warifu.ErrInProgress) {
 				fmt.Fprintf(os.Stderr, "  %s: %v\n", event.ID, err)
 			}
@@ -58,40 +60,53 @@ func serveHealth(ctx context.Context, check http.Handler) (*http.Server, error) 
 	return server, nil
 }
 
-// providerAPI is the payment provider's client.
+// providerAPI is the client of the warehouse, the payment provider and the mail service.
 type providerAPI struct {
 	url      string
 	watchdog watchdog
 }
 
-// charge never marks an error as Retryable, because a failed request may still have charged.
-func (api *providerAPI) charge(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
-	ctx, done := api.watchdog.watch(ctx)
-	defer done()
-	receipt, err := api.call(ctx, http.MethodPost, g.EventID)
-	return warifu.Completion{Body: receipt}, err
+func (api *providerAPI) checkout(ctx context.Context, g warifu.Grant) (none warifu.Completion, err error) {
+	if _, err := warifu.Step(ctx, "reserve", api.post("/reservations/"+g.EventID)); err != nil {
+		return none, err
+	}
+	cents, err := api.call(ctx, http.MethodGet, "/prices/"+g.EventID) // a read needs no step
+	if err != nil {
+		return none, warifu.Retryable(err)
+	}
+	receipt, err := warifu.Step(ctx, "charge", api.post("/charges/"+g.EventID+"?cents="+cents), warifu.Hold())
+	if err != nil {
+		return none, err
+	}
+	_, err = warifu.Step(ctx, "mail", api.post("/mails/"+g.EventID+"?receipt="+receipt))
+	return warifu.Completion{Body: []byte(receipt)}, err
+}
+
+// post returns a step's function. It never marks an error as Retryable, because a failed request may still have had its effect.
+func (api *providerAPI) post(path string) func(context.Context) (string, error) {
+	return func(ctx context.Context) (string, error) { return api.call(ctx, http.MethodPost, path) }
 }
 
 // findCharge reports "not found" only for a successful, empty search. A 404 could come from a proxy.
-func (api *providerAPI) findCharge(ctx context.Context, d warifu.Doubt) (warifu.Completion, bool, error) {
-	ctx, done := api.watchdog.watch(ctx)
-	defer done()
-	receipt, err := api.call(ctx, http.MethodGet, d.EventID)
-	return warifu.Completion{Body: receipt}, len(receipt) > 0, err
+func (api *providerAPI) findCharge(ctx context.Context, d warifu.Doubt) (string, bool, error) {
+	receipt, err := api.call(ctx, http.MethodGet, "/charges/"+d.EventID)
+	return receipt, receipt != "", err
 }
 
-func (api *providerAPI) call(ctx context.Context, method, order string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, api.url+"/charges/"+order, http.NoBody)
+func (api *providerAPI) call(ctx context.Context, method, path string) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, method, api.url+path, http.NoBody)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
+	req.Header.Set("Idempotency-Key", warifu.StepKey(ctx))
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the provider answered %s", res.Status)
+		return "", fmt.Errorf("the provider answered %s", res.Status)
 	}
-	return io.ReadAll(res.Body)
+	body, err := io.ReadAll(res.Body)
+	return string(body), err
 }

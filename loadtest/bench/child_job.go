@@ -44,6 +44,8 @@ type job struct {
 	// Jobs with the same Seed use the same events. Keys is the number of events.
 	Seed uint64
 	Keys int
+	// Steps is the number of steps of each event.
+	Steps int
 	// NoFilter turns the store's Bloom filter off.
 	NoFilter bool
 	// Workload applies to jobs that claim and complete. If TenantKeys is set, their clients use
@@ -118,6 +120,8 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"unary":          unary,
 	"fill":           fillStore,
 	"retained":       measureInserts,
+	roleSteps:        measureSteps,
+	roleNested:       measureSteps,
 	roleFromStart:    measureSDKFromStart,
 	roleNodeClaim:    nodeClaims("warifu"),
 	roleNodeRedis:    nodeClaims("redis"),

@@ -113,6 +113,8 @@ var experiments = []experiment{
 		build: storageSize,
 	},
 	{name: "embedded-light", build: wholeJob{store: embedded, callers: 16, minRate: 1}.build},
+	{name: "steps", build: stepsAgainstAlternatives},
+	{name: "steps-many", build: stepsScaling},
 	{name: "bloom-filter", build: bloomFilterGain},
 	{name: "sweep", build: embeddedSweep},
 	{name: "sweep-sql", build: sqlSweep},

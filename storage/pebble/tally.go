@@ -102,8 +102,8 @@ func (s *Store) tallyOne(v *view, rec *claim.Record, out *storage.Tallied) (sepa
 	return separateBytes, nil
 }
 
-// summarizeWithSize is summarize, and also returns the size of the digests, the progress and the
-// completion as codec.RecordBytes counts them.
+// summarizeWithSize is summarize, and also returns the size of the digests, the progress, the step
+// results and the completion as codec.RecordBytes counts them.
 func summarizeWithSize(r *claim.Record, value []byte) (size int, err error) {
 	if len(value) < versionOffset || value[0] != recordFormat {
 		return 0, errBadRecord
@@ -117,6 +117,10 @@ func summarizeWithSize(r *claim.Record, value []byte) (size int, err error) {
 		d.Bytes()
 	}
 	if flags&flagProgress != 0 {
+		size += len(d.Bytes())
+	}
+	if flags&flagSteps != 0 {
+		d.Bytes() // like the history, the names do not count
 		size += len(d.Bytes())
 	}
 	if flags&flagCompletion != 0 {

@@ -32,11 +32,11 @@ var lapseCases = []testCase{
 				keys = append(keys, recs[i].Key)
 			}
 		}
-		e.wantOverdueOf(6, keys) // the records with short leases: three under HOLD, three at the attempt cap
+		e.wantOverdueOf(9, keys) // the records with short leases: six under HOLD, three at the attempt cap
 		e.clock.Advance(testLease)
-		e.wantOverdueOf(12, keys) // plus six records with leases of the default length
+		e.wantOverdueOf(18, keys) // plus nine records with leases of the default length
 		e.clock.Advance(100 * testRetention)
-		e.wantOverdueOf(12, keys) // none of them expires
+		e.wantOverdueOf(24, keys) // none of them expires, and nor do the six with a finished step
 	}},
 	{"lapsed/at-the-cap-never-expires", func(e *env) {
 		req := request("a", 1)
@@ -208,7 +208,7 @@ func (e *env) wantOverdue(want ...claim.Record) {
 		slices.SortFunc(got, func(a, b claim.Record) int { return compareKeys(a.Key, b.Key) })
 		slices.SortFunc(want, func(a, b claim.Record) int { return compareKeys(a.Key, b.Key) })
 		for i := range want {
-			e.wantRecord(got[i], want[i])
+			e.wantRecord(got[i], WithoutBody(want[i]))
 		}
 	}
 }

@@ -78,7 +78,7 @@ func savesKeepIndexes(e *env) {
 	wantListed(claim.Released, released)
 	e.goTo(kept.LeaseUntil)
 	wantListed(claim.InDoubt, kept)
-	e.wantMonitored(kept)
+	e.wantOverdue(kept)
 }
 
 // claimGated checks the decision on the n-th attempt's claim, and returns it with the stored record.

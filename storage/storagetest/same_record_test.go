@@ -12,7 +12,10 @@ import (
 func TestSameRecordComparesEveryField(t *testing.T) {
 	t.Parallel()
 	record := func() claim.Record {
-		return claim.Record{Digests: request("a", 1).Digests, Completion: result("a"), History: []byte{1}, Progress: []byte{1}}
+		return claim.Record{
+			Digests: request("a", 1).Digests, Completion: result("a"), History: []byte{1}, Progress: []byte{1},
+			Steps: []byte{1}, StepResults: []byte{1},
+		}
 	}
 	changed := record()
 	var visit func(path string, v reflect.Value)

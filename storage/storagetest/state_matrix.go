@@ -50,7 +50,7 @@ var stateSpecs = []stateSpec{
 	{name: "live-step", beforeExpiry: []step{reportAll(finishedStep)}},
 	{name: "released-step", beforeExpiry: []step{reportAll(finishedStep), releaseAll}},
 	{name: "live-open", beforeExpiry: []step{reportAll(finishedStep, startedStep)}},
-	{name: "lapsing-open-hold", claim: func(r *claim.Request) { short(r); hold(r) }, beforeExpiry: []step{reportAll(startedStep)}},
+	{name: "lapsing-hold-open", claim: func(r *claim.Request) { short(r); hold(r) }, beforeExpiry: []step{reportAll(startedStep)}},
 	{name: "in-doubt-open", claim: short, beforeExpiry: []step{reportAll(startedStep)}, afterExpiry: []step{swapAll(claim.PutInDoubt)}},
 	{
 		name: "in-doubt-open-capped", claim: func(r *claim.Request) { short(r); capped(r) },

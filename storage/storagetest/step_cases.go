@@ -24,16 +24,16 @@ var stepCases = []testCase{
 		e.wantListedAs(claim.InProgress, rec)
 		rec = e.mustApply(e.transition(release(rec)))
 		e.wantListedAs(claim.InDoubt, rec)
-		e.wantMonitored(rec)
+		e.wantOverdue(rec)
 		rec = e.mustApply(e.replace(swapOf(claim.PutInDoubt, rec, nil)))
 		rec = reportAll(chargedStep)(e, []claim.Record{rec})[0]
 		e.wantListedAs(claim.InProgress, rec)
-		e.wantMonitored()
+		e.wantOverdue()
 	}},
 	{"steps/a-half-done-event-does-not-expire", func(e *env) {
 		released := releaseAll(e, reportAll(finishedStep)(e, []claim.Record{e.granted(request("a", 1))}))[0]
 		e.goTo(released.ExpiresAt - 1)
-		e.wantMonitored()
+		e.wantOverdue()
 		e.goTo(released.ExpiresAt.Add(e.grace))
 		for shard := range e.shards() {
 			if swept, err := e.store.Sweep(e.Context(), storage.Sweep{Shard: shard, Limit: storage.SweepLimitMax}); err != nil || swept.Deleted > 0 {
@@ -41,7 +41,7 @@ var stepCases = []testCase{
 			}
 		}
 		e.wantListedAs(claim.Released, released)
-		e.wantMonitored(released)
+		e.wantOverdue(released)
 		e.claimGated("a", 2, claim.Gate{}, claim.Doubtful)
 	}},
 	{"steps/a-takeover-returns-the-largest-results", func(e *env) {
@@ -75,22 +75,6 @@ func (e *env) wantListedAs(state claim.State, rec claim.Record) {
 		if err != nil || !slices.EqualFunc(page.Records, want, SameRecord) {
 			e.Fatalf("list of %s: %+v, error %v; want %+v", listed, page.Records, err, want)
 		}
-	}
-}
-
-// wantMonitored checks which records the lease monitor finds.
-func (e *env) wantMonitored(want ...claim.Record) {
-	e.Helper()
-	var got []claim.Record
-	for shard := range e.shards() {
-		page, err := e.store.Lapsed(e.Context(), storage.LapseStep{Shard: shard, Limit: storage.LapseLimitMax})
-		if err != nil {
-			e.Fatalf("Lapsed: %v", err)
-		}
-		got = append(got, page.Records...)
-	}
-	if !slices.EqualFunc(got, want, func(a, b claim.Record) bool { return SameRecord(a, WithoutBody(b)) }) {
-		e.Fatalf("overdue: %+v, want %+v", got, want)
 	}
 }
 

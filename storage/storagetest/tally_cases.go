@@ -224,9 +224,9 @@ func tallyStates(e *env) {
 			c := storage.Counts{Keys: 1, Bytes: recordBytes(&rec)}
 			afterExpiry := c
 			switch {
-			case name == "lapsing-hold", strings.HasPrefix(name, "in-doubt"):
+			case strings.HasPrefix(name, "lapsing-hold"), strings.HasPrefix(name, "in-doubt"):
 				c.InDoubt, afterExpiry.InDoubt = 1, 1
-			case name == "live-hold":
+			case name == "live-hold", name == "live-open":
 				c.Live, afterExpiry.InDoubt = 1, 1
 			case strings.HasPrefix(name, "live"), name == "renewed", name == "taken-over", name == "begun-anew":
 				c.Live = 1
@@ -238,7 +238,7 @@ func tallyStates(e *env) {
 			default:
 				e.Fatalf("state %q is in no count", name)
 			}
-			if rec.EndsInDoubt() && !rec.Policy.Hold { // at the attempt cap, and no monitor marks it
+			if rec.State == claim.InProgress && rec.EndsInDoubt() && !rec.Held() { // at the attempt cap or with steps, and no monitor marks it
 				afterExpiry.Lapsed = 1
 			}
 			want[rec.Key.Consumer] = want[rec.Key.Consumer].Plus(c)

@@ -1,0 +1,31 @@
+module github.com/warifu/warifu/loadtest/peers/dbos
+
+go 1.27.0
+
+require (
+	github.com/dbos-inc/dbos-transact-golang v1.9.0
+	github.com/jackc/pgx/v5 v5.14.1
+	github.com/warifu/warifu v0.0.0
+)
+
+require (
+	github.com/google/uuid v1.6.0 // indirect
+	github.com/jackc/pgerrcode v0.0.0-20250907135507-afb5586c32a6 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.4 // indirect
+	github.com/robfig/cron/v3 v3.0.1 // indirect
+	github.com/warifu/warifu/sdk/go v0.2.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
+)
+
+replace (
+	github.com/warifu/warifu => ../../..
+	github.com/warifu/warifu/api => ../../../api
+	github.com/warifu/warifu/sdk/go => ../../../sdk/go
+	github.com/warifu/warifu/sdk/go/idemhttp/idemconnect => ../../../sdk/go/idemhttp/idemconnect
+	github.com/warifu/warifu/sdk/go/idemhttp/idemjwt => ../../../sdk/go/idemhttp/idemjwt
+	github.com/warifu/warifu/sdk/go/warifutest => ../../../sdk/go/warifutest
+)
