@@ -12,12 +12,12 @@ import (
 	"github.com/warifu/warifu/docs"
 )
 
-const invariants = 12
+const invariants = 13
 
 // testLink matches a link such as [`TestExplore`](../../storage/claim/explorer_test.go).
 var testLink = regexp.MustCompile("\\[`(Test\\w+)`\\]\\(([^)]+_test\\.go)\\)")
 
-// guarantees.md has a table row for each invariant, I1 to I12.
+// guarantees.md has a table row for each invariant, I1 to I13.
 func TestEveryInvariantLinksToTestsThatExist(t *testing.T) {
 	t.Parallel()
 	page, err := fs.ReadFile(docs.Files, "reference/guarantees.md")

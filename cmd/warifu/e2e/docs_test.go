@@ -44,6 +44,8 @@ const snippetPrelude = `
 		pay     func(ctx context.Context, order any, key string) (Receipt, error)
 		charge  func(ctx context.Context, order any) error
 		search  func(ctx context.Context, order string) ([]byte, bool, error)
+		chargeCard, mail func(ctx context.Context, text string) (string, error)
+		findCharge func(ctx context.Context, key string) (string, bool, error)
 		alert   func(event, finding string)
 	)
 	type Receipt struct{}

@@ -135,6 +135,9 @@ type Config struct {
 	// Lease is the lease duration, as in [warifu.WithLease]. The handler may run longer,
 	// because the lease is extended automatically. Default: the consumer's lease.
 	Lease time.Duration
+	// Recoveries resolve a request in doubt when its client retries. Make them with [warifu.WithStepRecovery].
+	// A handler passes its request's context to [warifu.Step].
+	Recoveries []warifu.ClaimOption
 	// RequestBytesMax limits the request body, which is read into memory. A larger body
 	// gets 413. Default: 1 MiB, or 25 MiB with Webhook.
 	RequestBytesMax int64

@@ -56,6 +56,7 @@ func New(c Config) (*Middleware, error) {
 	if c.Wait > 0 {
 		m.opts = append(m.opts, warifu.WithWait(c.Wait))
 	}
+	m.opts = append(m.opts, c.Recoveries...)
 	if c.Lease > 0 {
 		m.opts = append(m.opts, warifu.WithLease(c.Lease))
 	}

@@ -76,6 +76,7 @@ type ReceiverConfig struct {
 	Route           func(r *http.Request) string
 	OmitKey         bool
 	Lease           time.Duration
+	Recoveries      []warifu.ClaimOption
 }
 
 // Receiver is an HTTP handler that deduplicates webhook deliveries. By default it responds to an

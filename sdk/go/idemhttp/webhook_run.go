@@ -16,6 +16,7 @@ func (rc *Receiver) serveEvent(w http.ResponseWriter, r *http.Request, d *Delive
 	defer end()
 	var reply *Reply
 	ran, differs := false, false
+	opts = append(opts, rc.cfg.Recoveries...)
 	if rc.cfg.Lease > 0 {
 		opts = append(opts, warifu.WithLease(rc.cfg.Lease))
 	}

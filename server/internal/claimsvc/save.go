@@ -2,6 +2,7 @@ package claimsvc
 
 import (
 	"context"
+	"fmt"
 	"sync"
 
 	warifuv1 "github.com/warifu/warifu/api/gen/warifu/v1"
@@ -35,7 +36,7 @@ func (s *Service) Save(ctx context.Context, m *warifuv1.SaveRequest) (*warifuv1.
 		},
 		respond: func(i int, save *arbiter.Save, r *arbiter.Replied) *fault.Fault {
 			if r.Status == claim.TooManySteps {
-				return wire.TooManySteps("steps")
+				return wire.TooManySteps(fmt.Sprintf("items[%d].steps", i))
 			}
 			s.cfg.Metrics.Save(save, r)
 			if r.Err != nil {

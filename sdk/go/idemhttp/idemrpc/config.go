@@ -12,6 +12,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/idemhttp"
 	"github.com/warifu/warifu/sdk/go/internal/rpc"
 )
@@ -53,6 +54,7 @@ type Config struct {
 	Time         func(r *http.Request, key string) time.Time
 
 	Wait, Lease time.Duration
+	Recoveries  []warifu.ClaimOption
 	// HandlerTimeout replaces the caller's deadline, unless that is later. A handler is not stopped
 	// when its caller gives up, so that a retry can get the result. Default: 5 minutes.
 	HandlerTimeout time.Duration

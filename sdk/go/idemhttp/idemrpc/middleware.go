@@ -50,6 +50,7 @@ func New(c Config) (*Middleware, error) {
 	engine, err := idemhttp.New(idemhttp.Config{
 		Backend: newBackend(c.Backend), Consumer: c.Consumer, Principal: c.Principal, Scope: c.Scope, Previous: c.Previous,
 		Key: idemhttp.Header(c.KeyHeader), OmitKey: c.OmitKey, Time: c.Time, Wait: c.Wait, Lease: c.Lease, ReplayAcrossHosts: c.ReplayAcrossHosts,
+		Recoveries:       c.Recoveries,
 		ResponseBytesMax: c.ResponseBytesMax, ServerErrors: c.ServerErrors, AllowHeaders: allow, DenyHeaders: deny, Logger: c.Logger,
 		Fingerprint: idemhttp.Fingerprint{Scheme: schemeKnown, Content: m.fingerprint},
 		Route:       func(r *http.Request) string { return r.URL.Path },
