@@ -81,6 +81,8 @@ type StepPlan struct {
 	Steps   []byte // replaces Record.Steps; nil if nothing changes
 	Results []byte // is appended to Record.StepResults
 	State   StepState
+	// ResultsSize estimates the length of Record.StepResults afterwards.
+	ResultsSize int
 }
 
 // Writes reports whether the plan changes the record.
@@ -141,7 +143,7 @@ func (c *StepChange) Plan() StepPlan {
 	if !changed {
 		return StepPlan{Status: OK}
 	}
-	return StepPlan{Status: OK, Steps: encodeSteps(steps), Results: results, State: stateOf(steps)}
+	return StepPlan{Status: OK, Steps: encodeSteps(steps), Results: results, State: stateOf(steps), ResultsSize: resultBytes(steps) + len(steps)*resultOverheadUsual}
 }
 
 // applies reports whether r changes a step, which is zero if the record does not have it.

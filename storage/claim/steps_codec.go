@@ -21,6 +21,8 @@ const (
 	sealedFlag   = 128
 	// stepBytesUsual sizes buffers.
 	stepBytesUsual = 16
+	// resultOverheadUsual is about what a name and encryption add to a result.
+	resultOverheadUsual = 48
 )
 
 func encodeSteps(steps []StepRecord) []byte {
@@ -43,7 +45,7 @@ func DecodeSteps(b []byte) []StepRecord {
 		return nil
 	}
 	text := string(b) // the names share one allocation
-	steps := make([]StepRecord, 0, len(b)/(stepBytesUsual/2)+1)
+	steps := make([]StepRecord, 0, len(b)/(stepBytesUsual-4)+1)
 	var previous Time
 	for d := (historyReader{rest: b[1:]}); len(d.rest) > 0; {
 		name := d.field()

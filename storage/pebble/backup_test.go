@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -372,14 +373,18 @@ func TestOpeningABackupNamesTheRestoreAndLeavesItUnchanged(t *testing.T) {
 	}
 }
 
-func TestRestoreKeepsProgress(t *testing.T) {
+func TestRestoreKeepsProgressAndSteps(t *testing.T) {
 	t.Parallel()
 	clock, fs := storagetest.NewClock(epoch), crashdisk.New()
 	s := mustOpen(t, Config{FS: fs, Clock: clock.Now})
 	rec := claimOne(t, s, "failed", testRng())
+	step := &claim.StepChange{Reports: []claim.StepReport{{Name: "charge", Status: claim.StepFinished, Result: []byte("paid")}}, ResultBytesMax: 4}
+	saved, err := s.Transition(t.Context(), []claim.Transition{{Kind: claim.SaveSteps, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, Steps: step}})
+	must(t, err)
+	rec = saved[0].Record
 	save := claim.Save{Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence, GiveUp: true, Note: []byte("note")}
 	_, swap := save.Rule(&rec, rec.GrantedAt)
-	_, err := s.Replace(t.Context(), []claim.Swap{swap})
+	_, err = s.Replace(t.Context(), []claim.Swap{swap})
 	must(t, err)
 	_, err = s.Backup(t.Context(), "backup", 0)
 	must(t, err)
@@ -387,5 +392,8 @@ func TestRestoreKeepsProgress(t *testing.T) {
 	must(t, err)
 	if got := found[0].Record.Standing(found[0].Now); !got.GivenUp || string(got.Note) != "note" {
 		t.Errorf("restored progress = %+v, want it given up with its note", got)
+	}
+	if got, want := found[0].Record, step.Plan(); !bytes.Equal(got.Steps, want.Steps) || !bytes.Equal(got.StepResults, want.Results) {
+		t.Errorf("restored steps %x with results %x, want %+v", got.Steps, got.StepResults, want)
 	}
 }

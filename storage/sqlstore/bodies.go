@@ -3,14 +3,14 @@ package sqlstore
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
-	"github.com/warifu/warifu/storage/codec"
 )
 
-// A large result body is stored out of line: in a separate table from its record. This file loads
+// A large result body is stored out of line: in a separate table from its record. So are large step results. This file loads
 // such bodies after a batch's records have been read. batchResults.outOfLine holds the size of each
 // body that is still pending.
 
@@ -33,7 +33,7 @@ func (s *Store) fillRecords(ctx context.Context, k *keyArrays, results *batchRes
 		if rec.State != claim.Absent {
 			rec.Key = *key(i)
 		}
-		if c := supplied(i); c != nil && results.outOfLine[i] > 0 && results.outOfLine[i] == int64(len(c.Body)) && c.Sum == rec.Completion.Sum {
+		if c := supplied(i); c != nil && rec.Completion != nil && results.outOfLine[i] > 0 && results.outOfLine[i] == int64(len(c.Body)) && c.Sum == rec.Completion.Sum {
 			rec.Completion.Body, results.outOfLine[i] = c.Body, 0
 		}
 	}
@@ -68,7 +68,7 @@ func (s *Store) fillBodies(ctx context.Context, k *keyArrays, results *batchResu
 				rec.Key = *key(i)
 			}
 			if results.outOfLine[i] > 0 && rec.Version == before[i].Record.Version {
-				results.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a completed record is missing", storage.ErrDamaged))})
+				results.set(i, storage.Found{Err: storage.KeySeen(fmt.Errorf("%w: the result of a record is missing", storage.ErrDamaged))})
 			}
 		}
 	}
@@ -81,7 +81,7 @@ func (s *Store) omitExcessBodies(k *keyArrays, results *batchResults) {
 	total := int64(0)
 	for _, i := range k.order {
 		if total += results.outOfLine[i]; results.outOfLine[i] > 0 && total > callBytesMax {
-			results.items[i].Record.Completion = results.items[i].Record.Completion.Without(claim.BatchBudget)
+			omitBody(&results.items[i].Record)
 			results.outOfLine[i] = 0
 		}
 	}
@@ -115,34 +115,81 @@ func (s *Store) readBodies(ctx context.Context, k *keyArrays, results *batchResu
 }
 
 func (s *Store) readBodyChunk(ctx context.Context, k *keyArrays, results *batchResults, positions []int) (lost []int, err error) {
-	some := k.subset(positions)
-	fences := make([]int64, len(positions))
-	for j, p := range positions {
-		fences[j] = int64(results.items[k.order[p]].Record.Fence)
-	}
-	bodies := map[int][]byte{}
-	err = s.exec(ctx, s.traffic, readsUnconfirmed, func(*txn) []query {
-		clear(bodies)
-		return []query{{sql: sqlBodies, args: append(some.args(), fences), row: func(r row) error {
-			i, err := k.item(r.int2())
-			if err != nil {
-				return err
-			}
-			bodies[i] = codec.Clone(r.value())
-			return r.end()
-		}}}
-	})
-	if err != nil {
+	bodies := newBodyReader(k, positions, func(i int) (*claim.Record, int64) { return &results.items[i].Record, results.outOfLine[i] })
+	if err := s.exec(ctx, s.traffic, readsUnconfirmed, func(*txn) []query { return []query{bodies.query()} }); err != nil {
 		return nil, err
 	}
 	for _, p := range positions {
-		i := k.order[p]
-		body, ok := bodies[i]
-		if !ok || int64(len(body)) != results.outOfLine[i] {
+		if i := k.order[p]; bodies.attach(i) {
+			results.outOfLine[i] = 0
+		} else {
 			lost = append(lost, p)
-			continue
 		}
-		results.items[i].Record.Completion.Body, results.outOfLine[i] = body, 0
 	}
 	return lost, nil
+}
+
+func omitBody(rec *claim.Record) {
+	if rec.Completion != nil {
+		rec.Completion = rec.Completion.Without(claim.BatchBudget)
+		return
+	}
+	rec.StepResults = nil
+	for _, step := range claim.DecodeSteps(rec.Steps) {
+		if step.Status == claim.StepFinished {
+			rec.StepResults = claim.StepResult{Name: step.Name, Omitted: claim.BatchBudget}.Append(rec.StepResults)
+		}
+	}
+}
+
+// bodyReader reads what some records of a batch have out of line.
+type bodyReader struct {
+	keys      *keyArrays
+	positions []int
+	item      func(i int) (rec *claim.Record, size int64)
+	parts     map[int]map[int64][]byte // by item and fence
+}
+
+func newBodyReader(k *keyArrays, positions []int, item func(int) (*claim.Record, int64)) *bodyReader {
+	return &bodyReader{keys: k, positions: positions, item: item, parts: map[int]map[int64][]byte{}}
+}
+
+func (b *bodyReader) query() query {
+	var low, high int8s
+	for _, p := range b.positions {
+		i := b.keys.order[p]
+		b.parts[i] = map[int64][]byte{}
+		if rec, size := b.item(i); rec.Completion != nil {
+			low, high = append(low, int64(rec.Fence)), append(high, int64(rec.Fence))
+		} else {
+			low, high = append(low, -size), append(high, -1)
+		}
+	}
+	return query{sql: sqlBodies, args: append(b.keys.subset(b.positions).args(), low, high), row: func(r row) error {
+		i, err := b.keys.item(r.int2())
+		if err != nil {
+			return err
+		}
+		fence := r.int8()
+		b.parts[i][fence] = r.bytes()
+		return r.end()
+	}}
+}
+
+// attach adds the parts to the item's record. It returns false, and changes nothing, if some are missing.
+func (b *bodyReader) attach(i int) bool {
+	rec, size := b.item(i)
+	var body []byte
+	for _, fence := range slices.Backward(slices.Sorted(maps.Keys(b.parts[i]))) {
+		body = append(body, b.parts[i][fence]...)
+	}
+	switch {
+	case int64(len(body)) != size:
+		return false
+	case rec.Completion != nil:
+		rec.Completion.Body = body
+	default:
+		rec.StepResults = append(body, rec.StepResults...)
+	}
+	return true
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/warifu/warifu/internal/claimrow"
 	"github.com/warifu/warifu/storage"
@@ -178,8 +179,8 @@ func (s CopyStore) exportRecords(ctx context.Context, at exportCursor, visit fun
 // countFitting returns how many of the records fill one batch.
 func countFitting(records []claim.Record, outOfLine []int64) (n int) {
 	for size := int64(0); n < len(records) && size < transfer.BatchBytes; n++ {
-		if c := records[n].Completion; c != nil {
-			size += outOfLine[n] + int64(len(c.Body))
+		if size += outOfLine[n] + int64(len(records[n].StepResults)); records[n].Completion != nil {
+			size += int64(len(records[n].Completion.Body))
 		}
 	}
 	return n
@@ -221,7 +222,7 @@ func (s CopyStore) loadBodies(ctx context.Context, records []claim.Record, outOf
 func loadBodies(records []claim.Record, outOfLine []int64, run func(query) error) error {
 	var wanted []int
 	for i := range records {
-		if outOfLine[i] > 0 && records[i].Completion != nil {
+		if outOfLine[i] > 0 {
 			wanted = append(wanted, i)
 		}
 	}
@@ -229,23 +230,12 @@ func loadBodies(records []claim.Record, outOfLine []int64, run func(query) error
 		return nil
 	}
 	k := sortKeys(len(wanted), func(j int) *claim.Key { return &records[wanted[j]].Key })
-	fences := make(int8s, len(wanted))
-	for pos, j := range k.order {
-		fences[pos] = int64(records[wanted[j]].Fence)
-	}
-	err := run(query{sql: sqlBodies, args: append(k.args(), fences), row: func(r row) error {
-		j, err := k.item(r.int2())
-		if err != nil {
-			return err
-		}
-		records[wanted[j]].Completion.Body = r.bytes()
-		return r.end()
-	}})
-	if err != nil {
+	bodies := newBodyReader(k, slices.Sorted(slices.Values(k.order)), func(j int) (*claim.Record, int64) { return &records[wanted[j]], outOfLine[wanted[j]] })
+	if err := run(bodies.query()); err != nil {
 		return err
 	}
-	for _, i := range wanted {
-		if r := &records[i]; int64(len(r.Completion.Body)) != outOfLine[i] {
+	for j, i := range wanted {
+		if r := &records[i]; !bodies.attach(j) {
 			return fmt.Errorf("%w: the result of tenant %d, consumer %s, event %q is missing", storage.ErrDamaged, r.Key.Tenant, r.Key.Consumer, r.Key.EventID)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // listed here as something that a copy need not carry.
 func TestStoreCopyWritesEveryColumn(t *testing.T) {
 	t.Parallel()
-	// Import rebuilds registry_basis.
+	// Import rebuilds registry_basis. It spills no step results.
 	notCopied := []string{"registry_basis", "registry_leases", "warifu_schema", "warifu_schema_steps"}
 	ctx := t.Context()
 	conn, err := pgx.Connect(ctx, dedicatedSchema(t))
@@ -24,7 +24,7 @@ func TestStoreCopyWritesEveryColumn(t *testing.T) {
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the test is over
 	rows, err := conn.Query(ctx, `SELECT table_name || '.' || column_name FROM information_schema.columns
-		WHERE table_schema = current_schema() AND table_name <> ALL ($1::TEXT[])`, notCopied)
+		WHERE table_schema = current_schema() AND table_name <> ALL ($1::TEXT[]) AND column_name <> 'spilled'`, notCopied)
 	if err != nil {
 		t.Fatal(err)
 	}

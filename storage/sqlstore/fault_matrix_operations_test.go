@@ -163,14 +163,16 @@ func giveUp(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Re
 }
 
 // finishStep leaves out the results, which only a resend returns.
-func finishStep(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
-	ts := ownerTransition(claim.SaveSteps, seen, nil)
-	ts[0].Steps = &claim.StepChange{Reports: []claim.StepReport{{Name: "charge", Status: claim.StepFinished, Result: []byte("1")}}, ResultBytesMax: 1}
-	records, err := recordsOf(s.Transition(ctx, ts))
-	for i := range records {
-		records[i].StepResults = nil
+func finishStep(size int32) storeCall {
+	return func(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
+		ts := ownerTransition(claim.SaveSteps, seen, nil)
+		ts[0].Steps = &claim.StepChange{Reports: []claim.StepReport{{Name: "charge", Status: claim.StepFinished, Result: make([]byte, size)}}, ResultBytesMax: size}
+		records, err := recordsOf(s.Transition(ctx, ts))
+		for i := range records {
+			records[i].StepResults = nil
+		}
+		return records, err
 	}
-	return records, err
 }
 
 func extendRetention(ctx context.Context, s storage.Store, seen claim.Record) ([]claim.Record, error) {
@@ -406,7 +408,8 @@ func operations() map[string]operation {
 		"resolve_complete": {prepare: inDoubt, call: swapCall(claim.ResolveComplete), beforeLateDelivery: supersede},
 		"resolve_retry":    {prepare: inDoubt, call: swapCall(claim.ResolveRetry), beforeLateDelivery: supersede},
 		"save_progress":    {prepare: claimStep(), call: giveUp, beforeLateDelivery: supersede},
-		"save_steps":       {prepare: claimStep(), call: finishStep, beforeLateDelivery: supersede},
+		"save_steps":       {prepare: claimStep(), call: finishStep(1), beforeLateDelivery: supersede},
+		"spill_steps":      {prepare: claimStep(), call: finishStep(2000), beforeLateDelivery: supersede},
 		"forget":           {prepare: finished(smallResult()), call: swapCall(claim.Forget), beforeLateDelivery: supersede},
 		"slide":            {prepare: inSequence(finished(largeResult()), advanceClock(matrixLease)), call: swapCall(claim.Slide), beforeLateDelivery: supersede},
 		"redate":           {prepare: claimStep(), call: swapCall(claim.Redate), beforeLateDelivery: supersede}, // matches no row here; TestStorePassesTheClockJumpSuite applies it

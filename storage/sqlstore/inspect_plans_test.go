@@ -142,7 +142,7 @@ func TestPlanCheckCoversEveryClaimStatement(t *testing.T) {
 		want := []string{
 			"abandon", "basis", "basis_aliases", "begin_anew", "bodies", "body_delete", "body_put", "complete", "consumer_next", "erase_history", "erase_record", "extend", "forget", "get", "insert", "lapsed", "list", "list_horizon",
 			"list_unfinished",
-			"purge", "purge_bodies", "put_in_doubt", "record_own", "redate", "registry_note_put", "registry_notes", "release", "renew", "resolve_complete", "resolve_retry", "retain", "save_progress", "save_steps", "scan", "slide", "sweep_delete", "sweep_oldest", "sweep_scan", "take_over", "tally",
+			"purge", "purge_bodies", "put_in_doubt", "record_own", "redate", "registry_note_put", "registry_notes", "release", "renew", "resolve_complete", "resolve_retry", "retain", "save_progress", "save_steps", "scan", "slide", "spill_steps", "sweep_delete", "sweep_oldest", "sweep_scan", "take_over", "tally",
 			"tally_in_doubt", "tally_leases",
 		}
 		want = append(want, "copy/read_claims", "copy/write_results")

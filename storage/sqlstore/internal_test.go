@@ -255,7 +255,7 @@ func TestRowDecoderRejectsMalformedRows(t *testing.T) {
 
 // readCompleted reads a completed record whose other columns are NULL.
 func readCompleted(r *row, info, body []byte) {
-	const otherGrantColumns = 20
+	const otherGrantColumns = 23
 	*r = row{values: slices.Concat([][]byte{{0, byte(claim.Completed)}, nil}, make([][]byte, otherGrantColumns), [][]byte{{0, 1}, info, body})}
 	r.record(new(claim.Record))
 }

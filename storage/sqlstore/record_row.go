@@ -40,13 +40,15 @@ func (r *row) digests() []claim.Digest {
 }
 
 // record reads a record's columns in the order of queries/get.sql. It returns the size of the
-// result's body if that is stored out of line, and otherwise 0.
+// result's body or of the step results that are stored out of line, and otherwise 0.
 func (r *row) record(rec *claim.Record) (outOfLine int64) {
-	r.grant(rec)
+	spilled := r.grant(rec)
 	outcome, info, body := claim.Outcome(r.int2()), r.value(), r.value()
 	if rec.State != claim.Completed {
-		rec.StepResults = codec.Clone(body)
-		return 0
+		if rec.StepResults = codec.Clone(body); rec.State == claim.Forgotten {
+			return 0
+		}
+		return spilled
 	}
 	c := &claim.Completion{Outcome: outcome, Body: codec.Clone(body)}
 	outOfLine, summed, ok := claimrow.ParseInfo(c, info)
@@ -57,8 +59,8 @@ func (r *row) record(rec *claim.Record) (outOfLine int64) {
 	return outOfLine
 }
 
-// grant reads the record columns that precede the completion.
-func (r *row) grant(rec *claim.Record) {
+// grant reads the record columns that precede the completion. It returns the column spilled.
+func (r *row) grant(rec *claim.Record) (spilled int64) {
 	rec.State, rec.Version = claim.State(r.int2()), orUsual(r, r.int8, usualVersion)
 	codec.SetTakeover(rec, uint8(r.int2()))
 	rec.Attempt = uint32(orUsual(r, r.int8, 1))
@@ -79,4 +81,5 @@ func (r *row) grant(rec *claim.Record) {
 	if rec.HoldUntil == claim.Never {
 		rec.HoldUntil = rec.ClaimedAt.Add(p.HoldMax)
 	}
+	return r.int8()
 }

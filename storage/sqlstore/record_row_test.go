@@ -27,9 +27,10 @@ CREATE FUNCTION tenant_of(key BYTEA) RETURNS INT8 IMMUTABLE LANGUAGE SQL RETURN 
   FROM generate_series(0, (SELECT min(j) FROM generate_series(0, length(key) - 1) AS j WHERE get_byte(key, j) < 128)) AS i);
 ALTER TABLE claim_records
   ADD CHECK (lease_tenant IS NOT DISTINCT FROM CASE WHEN state = 1 THEN tenant_of(key) END),
-  ADD CHECK (ends_in_doubt = (state = 1 AND (hold OR (coalesce(attempt, 1) >= attempts_max) IS TRUE))),
+  ADD CHECK (ends_in_doubt = (state = 1 AND (hold OR (coalesce(attempt, 1) >= attempts_max) IS TRUE) OR state IN (1, 2) AND step_state IS NOT NULL)),
   ADD CHECK (state IN (4, 5) OR (claimed_at, hold_until, hold_max, redelivery_window, retention) IS NOT NULL),
-  ADD CHECK (CASE WHEN state = 4 THEN outcome IS NOT NULL ELSE (outcome, result_info, result) IS NULL END)`
+  ADD CHECK (CASE WHEN state = 4 THEN outcome IS NOT NULL ELSE (outcome, result_info) IS NULL END),
+  ADD CHECK (state = 4 OR step_state IS NOT NULL OR (result, spilled) IS NULL)`
 
 // checkedSchemas have rowChecks.
 var checkedSchemas = schemaPool{create: func(ctx context.Context) (string, error) {

@@ -41,6 +41,7 @@ var (
 	sqlResolveRetry    = statement("resolve_retry")
 	sqlSaveProgress    = statement("save_progress")
 	sqlSaveSteps       = statement("save_steps")
+	sqlSpillSteps      = statement("spill_steps")
 	sqlForget          = statement("forget")
 	sqlRedate          = statement("redate")
 	sqlSlide           = statement("slide")

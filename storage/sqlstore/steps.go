@@ -2,6 +2,8 @@ package sqlstore
 
 import (
 	"cmp"
+	"context"
+	"slices"
 
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -62,11 +64,35 @@ func saveStepsGroup(k *keyArrays, ts []claim.Transition) updateGroup {
 			g.positions = append(g.positions, p)
 			attempts, fences, tenants = append(attempts, t.Attempt), append(fences, int64(t.Fence)), append(tenants, int64(t.Key.Tenant))
 			starts, bases = append(starts, t.Steps.Starts()), append(bases, t.Steps.Base)
-			plans.add(plan)
+			if plans.add(plan); plan.ResultsSize/spillBytes > max(plan.ResultsSize-len(plan.Results), 0)/spillBytes {
+				g.spills = append(g.spills, p)
+			}
 		}
 	}
 	if len(g.positions) > 0 {
 		g.sql, g.returnsRecords, g.args = sqlSaveSteps, true, append([]any{attempts, fences, tenants, starts, bases}, plans.args()...)
 	}
 	return g
+}
+
+// spillBytes is about how much of its step results a record keeps in its row.
+const spillBytes = 1 << 10
+
+func spillQueries(k *keyArrays, positions []int) []query {
+	if len(positions) == 0 {
+		return nil
+	}
+	return []query{{sql: sqlSpillSteps, args: k.subset(positions).columns()}}
+}
+
+// dropSpilled deletes the step results of completed records. Nothing reads them, and the sweep deletes any that remain.
+func (s *Store) dropSpilled(ctx context.Context, k *keyArrays, positions []int) {
+	if len(positions) == 0 {
+		return
+	}
+	slices.Sort(positions)
+	err := s.exec(ctx, s.traffic, writes, func(*txn) []query { return []query{{sql: sqlBodyDelete, args: k.subset(positions).columns()}} })
+	if err != nil {
+		s.cfg.Logger.DebugContext(ctx, "the step results of completed events are left to the sweep", "error", err)
+	}
 }

@@ -93,6 +93,9 @@ func (r *row) tallied(rec *claim.Record) int64 {
 	inline := r.int8()
 	rec.Progress = r.bytes()
 	setStepState(rec, r.int2())
+	if spilled := r.int8(); rec.StepState != claim.NoSteps {
+		outOfLine = spilled
+	}
 	return codec.RecordBytes(rec, outOfLine+inline)
 }
 

@@ -28,6 +28,10 @@ type updateGroup struct {
 	dropsBodies bool
 	// returnsRecords is set if the statement returns the records that it changes, without their results.
 	returnsRecords bool
+	// spills has the positions whose step results are moved out of line after the update.
+	spills []int
+	// spilled has the positions whose completion has left such results behind.
+	spilled []int
 	// completion returns an item's completion. It is set only for sqlComplete.
 	completion func(item int) *claim.Completion
 }
@@ -71,7 +75,8 @@ func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults,
 			results.set(k.order[p], storage.Found{})
 		}
 		if g.returnsRecords {
-			return append([]query{s.returningQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds)...)
+			g.spilled = nil
+			return slices.Concat([]query{s.returningQuery(groupKeys, t.bounds, results, g)}, g.completions.putBodies(k, t.bounds), spillQueries(k, g.spills))
 		}
 		return g.basis.guard(s.dialect, append(g.queries(k, groupKeys, t.bounds, results), s.getQuery(groupKeys, t.bounds, results)))
 	})
@@ -80,6 +85,7 @@ func (s *Store) update(ctx context.Context, k *keyArrays, results *batchResults,
 	}
 	if g.returnsRecords {
 		s.readUnapplied(ctx, k, results, g.positions)
+		s.dropSpilled(ctx, k, g.spilled)
 	}
 	for _, p := range g.positions {
 		if i := k.order[p]; ambiguous && results.items[i].Err == nil && !results.items[i].Applied && !outcomeKnown(i) {
@@ -98,8 +104,10 @@ func (s *Store) returningQuery(k *keyArrays, b storetime.Bounds, results *batchR
 		}
 		it := &results.items[i]
 		it.Applied, it.Now = true, read.asOf(r.time())
-		if r.grant(&it.Record); g.completion != nil {
-			it.Record.Completion = g.completion(i)
+		if spilled := r.grant(&it.Record); g.completion != nil {
+			if it.Record.Completion = g.completion(i); spilled > 0 {
+				g.spilled = append(g.spilled, slices.Index(k.order, i))
+			}
 		}
 		it.Now = read.timeOf(&it.Record)
 		return r.end()

@@ -231,7 +231,11 @@ func (k *keyHistory) checkSwap(ev *Event) error {
 	case claim.Retain:
 		return k.checkRetain(ev)
 	case claim.SaveProgress:
-		if ev.After.LeaseUntil != ev.Before.LeaseUntil || ev.After.ExpiresAt < ev.Before.ExpiresAt {
+		lease := ev.Before.LeaseUntil
+		if ev.Swap.Release && ev.Before.StepState == claim.StepOpen { // such a release only ends the lease
+			lease = min(lease, ev.Now)
+		}
+		if ev.After.LeaseUntil != lease || ev.After.ExpiresAt < ev.Before.ExpiresAt {
 			return fmt.Errorf("a save changed the lease or shortened the expiry")
 		}
 		if !ev.Swap.Release {

@@ -56,6 +56,7 @@ func (h *historyRun) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"claim": h.claim, "claim again": h.claim, "transition": h.transition, "transition again": h.transition,
 		"verb": h.operatorAction, "monitor": h.monitor, "swap": h.swap, "slide": h.slide, "retain": h.retain, "save": h.save,
+		"step":    h.step,
 		"advance": h.advance, "to a boundary": h.boundary, "to another boundary": h.boundary, "clock goes back": h.rewindClock,
 		"sweep": h.sweep, "lapsed": h.lapsed, "read": h.read, "tally": h.tally, "reopen": h.reopen,
 	}
@@ -182,9 +183,26 @@ func (h *historyRun) save(t *rapid.T) {
 	}
 }
 
+// step reports a step of a record's latest attempt.
+func (h *historyRun) step(t *rapid.T) {
+	k := h.pick(t, func(rec *claim.Record) bool { return rec.State == claim.InProgress })
+	before := h.stores.peek(k)[0]
+	if before.State == claim.Absent {
+		return
+	}
+	report := rapid.SampledFrom([]claim.StepReport{finishedStep, startedStep, chargedStep, declinedStep}).Draw(t, "report")
+	ts := []claim.Transition{stepSaveOf(before, h.now(), report)}
+	replies, err := Move(t.Context(), h.stores, ts)
+	if err != nil {
+		t.Fatalf("step: %v", err)
+	}
+	h.history = append(h.history, Event{Now: h.now(), Before: before, After: h.stores.peek(k)[0], Transition: &ts[0], Reply: replies[0]})
+	t.Logf("step %s of %q to %d: %s", report.Name, k.EventID, report.Status, replies[0].Status)
+}
+
 // monitor tries to put a record in doubt, as the server does when it finds an expired lease.
 func (h *historyRun) monitor(t *rapid.T) {
-	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && (rec.Policy.Hold || rec.AtCap()) })
+	k := h.pick(t, func(rec *claim.Record) bool { return rec.Lapsed(h.now()) && rec.EndsInDoubt() })
 	s := swapOf(claim.PutInDoubt, h.stores.peek(k)[0], nil)
 	s.Key = k
 	h.replace(t, &s, true)

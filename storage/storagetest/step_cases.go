@@ -11,7 +11,7 @@ import (
 
 // The reports of two steps, the second of which is held.
 var (
-	finishedStep = claim.StepReport{Name: "reserve", Status: claim.StepFinished, Result: []byte("\x00\xffreserved")}
+	finishedStep = claim.StepReport{Name: "reserve", Status: claim.StepFinished, Result: pseudorandomBytes(1100, 0)} // a SQL store spills it
 	startedStep  = claim.StepReport{Name: "charge", Status: claim.StepStarted, Number: 1}
 	chargedStep  = claim.StepReport{Name: "charge", Status: claim.StepFinished, Result: []byte("charged")}
 	declinedStep = claim.StepReport{Name: "charge", Status: claim.StepNoEffect, Number: 1}

@@ -24,13 +24,14 @@
 -- lease_tenant is set only while the record is in progress. ends_in_doubt is claim.Record.EndsInDoubt.
 -- progress is NULL unless an unfinished record has failed, crashed or been retried: see claim.Progress.
 --
--- Until the record is finished, result has the results of its steps. step_state is NULL unless a step has had an effect:
+-- Until the record is finished, result has the results of its steps, except for the first spilled bytes, which are in claim_bodies.
+-- step_state is NULL unless a step has had an effect:
 --
 --   1  no step is open
 --   2  a step is open, and hold is true for that reason alone
 --   3  a step is open under HOLD
 --
--- A completion leaves step_state and hold as they are.
+-- A completion leaves spilled, step_state and hold as they are.
 CREATE TABLE IF NOT EXISTS claim_records (
   fence             INT8        NOT NULL,
   version           INT8,
@@ -46,6 +47,7 @@ CREATE TABLE IF NOT EXISTS claim_records (
   attempt           INT8,
   attempts_max      INT8,
   result_bytes_max  INT8,
+  spilled           INT8,
   redelivery_window INTERVAL,
   retention         INTERVAL,
   hold_max          INTERVAL,
@@ -79,7 +81,7 @@ CREATE INDEX IF NOT EXISTS claim_records_unfinished_idx ON claim_records (state,
 CREATE INDEX IF NOT EXISTS claim_records_monitored_idx ON claim_records (expiry_shard, lease_until) WHERE ends_in_doubt;
 
 -- Bodies above the inline limit, so that reading a claim does not drag them along. The fence ties a
--- body to its grant.
+-- body to its grant. A negative fence marks a part of the step results, which ends at that offset.
 CREATE TABLE IF NOT EXISTS claim_bodies (
   shard INT2  NOT NULL,
   key   BYTEA NOT NULL,

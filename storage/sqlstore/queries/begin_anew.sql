@@ -9,7 +9,7 @@ SET
   expires_at = greatest(t.dated + i.retention, t.dated + i.lease + i.redelivery_window),
   hold = i.hold, attempts_max = i.attempts_max, redelivery_window = i.redelivery_window, retention = i.retention,
   hold_max = i.hold_max, result_bytes_max = i.result_bytes_max, digests = i.digests, event_time = i.event_time,
-  outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history, progress = NULL, steps = NULL, step_state = NULL
+  outcome = i.outcome, result_info = i.result_info, result = i.result, history = i.history, progress = NULL, steps = NULL, step_state = NULL, spilled = NULL
 FROM
   (SELECT greatest($1::TIMESTAMPTZ, CASE WHEN now() NOT BETWEEN $2::TIMESTAMPTZ - INTERVAL '1 hour' AND $2::TIMESTAMPTZ + INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS at,
           coalesce($1::TIMESTAMPTZ, CASE WHEN now() < $2::TIMESTAMPTZ - INTERVAL '1 hour' THEN $2::TIMESTAMPTZ ELSE now() END) AS dated) AS t,

@@ -55,7 +55,7 @@ SELECT
   n.leases, c.key,
   c.state, c.version, c.takeover, c.attempt, c.attempt_id, c.fence, c.digests, c.event_time,
   c.claimed_at, c.granted_at, c.lease_until, c.hold_until, c.expires_at, c.ended_at,
-  c.hold, c.attempts_max, c.redelivery_window, c.retention, c.hold_max, c.result_bytes_max, c.history, c.progress, c.step_state, c.steps,
+  c.hold, c.attempts_max, c.redelivery_window, c.retention, c.hold_max, c.result_bytes_max, c.history, c.progress, c.step_state, c.steps, c.spilled,
   c.outcome, c.result_info, CASE WHEN octet_length(c.result) <= 1024 THEN c.result END
 FROM
   (SELECT count(*) AS leases FROM leases) AS n

@@ -20,11 +20,11 @@ WITH due AS MATERIALIZED (
   WHERE c.ctid = ANY (ARRAY(SELECT address FROM locked))
     AND CASE WHEN c.expires_at <= $2::TIMESTAMPTZ
       THEN c.state <> 3 AND NOT c.ends_in_doubt AND (c.state <> 1 OR c.lease_until <= $6::TIMESTAMPTZ) END
-  RETURNING c.shard, c.key, c.result IS NULL AS no_inline_body
+  RETURNING c.shard, c.key, c.result IS NULL OR c.spilled IS NOT NULL AS may_have_bodies
 ), bodies AS (
   DELETE FROM claim_bodies AS r
   USING gone AS i
-  WHERE i.no_inline_body AND r.shard = i.shard AND r.key = i.key
+  WHERE i.may_have_bodies AND r.shard = i.shard AND r.key = i.key
 )
 SELECT (SELECT count(*) FROM due), (SELECT count(*) FROM gone), (SELECT min(expires_at) FROM due), d.expires_at, d.key
 FROM due AS d

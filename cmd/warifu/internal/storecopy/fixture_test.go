@@ -231,6 +231,8 @@ func addEveryState(ctx context.Context, s serverStore, clock *storagetest.Clock)
 	end(grant(ctx, s, request("omitted")), claim.Complete, completion(9).Without(claim.TooLarge))
 	swap(claim.Forget, end(grant(ctx, s, request("forgotten")), claim.Complete, completion(5000)), nil)
 	failed := grant(ctx, s, request("released"))
+	step := &claim.StepChange{Reports: []claim.StepReport{{Name: "charge", Status: claim.StepFinished, Result: make([]byte, 2000)}}, ResultBytesMax: 2000}
+	failed = onlyRecord(s.Transition(ctx, []claim.Transition{{Kind: claim.SaveSteps, Key: failed.Key, Attempt: failed.AttemptID, Fence: failed.Fence, Steps: step}}))
 	save := claim.Save{Attempt: failed.AttemptID, Fence: failed.Fence, Delay: time.Hour, Note: []byte{0, 1}, Release: true}
 	_, saved := save.Rule(&failed, failed.GrantedAt)
 	onlyRecord(s.Replace(ctx, []claim.Swap{saved}))
