@@ -35,6 +35,12 @@ func TestRedactRemovesOnlyTheEvent(t *testing.T) {
 			order, 0, `{"action":"claim.forget.missed","target":"a/b/order-17","before":{"state":"STATE_ABSENT"}}`,
 			`{"action":"claim.forget.missed","target":"a/b/[erased]","before":{"state":"STATE_ABSENT"}}`,
 		},
+		"a step": {
+			short, 0, `{"action":"claim.retry_step","target":"c/2","reason":"no mail-bob after pay-bob",
+				"before":{"consumer":"c","eventId":"2","steps":[{"name":"pay-bob"}]},"after":{"consumer":"c","eventId":"2","step":"mail-bob"}}`,
+			`{"action":"claim.retry_step","target":"c/[erased]","reason":"no [erased] after [erased]",
+				"before":{"consumer":"c","eventId":"[erased]"},"after":{"consumer":"c","eventId":"[erased]"}}`,
+		},
 		"an assignment": {
 			short, 0, `{"action":"claim.assign","target":"c/2","reason":"2, not 12","after":{"consumer":"c","event_id":"2"}}`,
 			`{"action":"claim.assign","target":"c/[erased]","reason":"[erased], not 12","after":{"consumer":"c","event_id":"[erased]"}}`,

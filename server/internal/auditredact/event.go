@@ -1,5 +1,5 @@
 // Package auditredact removes erased events from the audit log. Each entry stays, with its time,
-// actor and action. Only the event's ID and description are replaced.
+// actor and action. Only the event's ID, description and step names are removed.
 package auditredact
 
 import (
@@ -67,7 +67,7 @@ func (ev *Event) redact(e *registry.AuditEntry, doc []byte) ([]byte, removed) {
 	if r.target(entry) && e.At > ev.Until {
 		return doc, removed{}
 	}
-	changed, names := len(r.ids) > 0, slices.Concat(ev.names(), r.ids, r.references)
+	changed, names := len(r.ids) > 0, slices.Concat(ev.names(), r.ids, r.references, r.steps)
 	if !changed {
 		names = slices.DeleteFunc(names, func(name string) bool { return len(name) < distinctiveBytesMin })
 	}
@@ -90,7 +90,8 @@ type removed struct{ ids, references []string }
 type redaction struct {
 	*Event
 	removed
-	consumer string // the consumer of the last removed ID
+	consumer string   // the consumer of the last removed ID
+	steps    []string // the removed names of steps; other events share them, so they leave only this entry
 }
 
 func (r *redaction) matches(consumer, id string) bool {
@@ -113,6 +114,7 @@ func (r *redaction) walk(value any, consumer string) {
 				v[field] = Marker
 				delete(v, "reference")
 				delete(v, "operation")
+				r.removeSteps(v)
 			}
 		}
 		for _, child := range v {
@@ -124,6 +126,18 @@ func (r *redaction) walk(value any, consumer string) {
 			v["details"] = string(encode(details))
 		}
 	}
+}
+
+// removeSteps removes a record's steps, or the step that an action was about.
+func (r *redaction) removeSteps(object map[string]any) {
+	r.steps = append(r.steps, stringField(object, "step"))
+	steps, _ := object["steps"].([]any)
+	for _, item := range steps {
+		step, _ := item.(map[string]any)
+		r.steps = append(r.steps, stringField(step, "name"))
+	}
+	delete(object, "step")
+	delete(object, "steps")
 }
 
 // target redacts CONSUMER/EVENT_ID in an action on a claim, and reports whether that was the event.

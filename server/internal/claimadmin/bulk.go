@@ -12,20 +12,20 @@ import (
 
 // resolveListed applies v to the claims that the request lists, and to no other.
 func (s *Service) resolveListed(
-	ctx context.Context, actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v *claim.Verb, action string,
+	ctx context.Context, actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v *verb,
 ) (*warifuv1.ResolveClaimsResponse, error) {
 	vs, f := listedVerbs(actor, m, *v)
 	if f != nil {
 		return nil, f
 	}
-	n, _, err := s.applyVerbs(ctx, actor, vs, action, m.GetReason())
+	n, _, err := s.applyVerbs(ctx, actor, vs, m.GetReason())
 	//nolint:gosec // at most bulkMax
 	return &warifuv1.ResolveClaimsResponse{Matched: uint32(len(vs)), Changed: uint32(n.done), MovedOn: uint32(n.conflicts)}, err
 }
 
 // listedVerbs returns a copy of v for each listed claim. It allows no filter beside the list, so a
 // request whose list is lost is invalid.
-func listedVerbs(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v claim.Verb) ([]claim.Verb, *fault.Fault) {
+func listedVerbs(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v verb) ([]verb, *fault.Fault) {
 	filtered := len(m.GetStates()) > 0 || len(m.GetOutcomes()) > 0 || m.GetEventIdPrefix() != "" || m.GetAgeMin() != nil || m.GetAttemptsMin() != 0
 	switch {
 	case filtered, m.GetPageToken() != "", m.GetDryRun():
@@ -35,7 +35,7 @@ func listedVerbs(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v claim.Ve
 	}
 	check := &wire.Validator{Tenant: actor.Tenant, Principal: actor.Call.Principal, PostGrant: true}
 	v.OnlyInDoubt = v.Kind == claim.ResolveComplete
-	var vs []claim.Verb
+	var vs []verb
 	seen := map[claim.Key]bool{}
 	for i, c := range m.GetClaims() {
 		key, f := check.Key(m.GetConsumer(), c.GetEventId())
@@ -53,7 +53,7 @@ func listedVerbs(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest, v claim.Ve
 	return vs, nil
 }
 
-func claimVersions(vs []claim.Verb) []*warifuv1.ClaimVersion {
+func claimVersions(vs []verb) []*warifuv1.ClaimVersion {
 	out := make([]*warifuv1.ClaimVersion, len(vs))
 	for i := range vs {
 		out[i] = &warifuv1.ClaimVersion{EventId: vs[i].Key.EventID, Fence: int64(vs[i].Fence), State: wire.State(vs[i].State)}

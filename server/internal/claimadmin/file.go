@@ -42,6 +42,9 @@ func (s *Service) ExportClaimFile(ctx context.Context, m *warifuv1.ExportClaimFi
 			Description: claim.Description{Operation: r.GetOperation(), Reference: r.GetReference()},
 			Attempt:     r.GetAttempt(), GrantedAt: r.GetGrantedAt().AsTime(), LeaseUntil: r.GetLeaseUntil().AsTime(),
 		}
+		if open := slices.IndexFunc(r.GetSteps(), isOpen); open >= 0 {
+			claims[i].Step = r.GetSteps()[open].GetName()
+		}
 	}
 	data, err := claimfile.Write(actor.Tenant.Name, claims, m.GetPageToken() == "")
 	if err != nil {
@@ -50,10 +53,14 @@ func (s *Service) ExportClaimFile(ctx context.Context, m *warifuv1.ExportClaimFi
 	return &warifuv1.ExportClaimFileResponse{Data: data, Claims: uint32(len(claims)), NextPageToken: page.GetNextPageToken()}, nil //nolint:gosec // one page
 }
 
+func isOpen(s *warifuv1.Step) bool { return s.GetStatus() == warifuv1.StepStatus_STEP_STATUS_STARTED }
+
 // fileRow is a row's outcome so far, and the verb of its action.
 type fileRow struct {
 	*warifuv1.ClaimFileRow
-	verb claim.Verb
+	verb verb
+	// stepCell is how the file shows the name of verb.Step.
+	stepCell string
 }
 
 // ResolveClaimFile checks the rows in a part of a file, and applies them if all are valid.
@@ -75,6 +82,7 @@ func (s *Service) ResolveClaimFile(ctx context.Context, m *warifuv1.ResolveClaim
 	rows, lines := make([]fileRow, len(part.Rows)), map[claim.Key]uint32{}
 	for i := range part.Rows {
 		rows[i] = checkRow(check, &part.Rows[i], m.GetDefaultAction(), lines)
+		rows[i].verb.SkipSteps = m.GetSkipSteps()
 		if m.GetDryRun() {
 			rows[i].Result = part.Rows[i].Result
 		}
@@ -86,13 +94,10 @@ func (s *Service) ResolveClaimFile(ctx context.Context, m *warifuv1.ResolveClaim
 	if m.GetDryRun() || len(withStatus(rows, warifuv1.RowStatus_ROW_STATUS_INVALID)) > 0 {
 		return res, nil
 	}
-	for _, group := range []struct {
-		kind   claim.SwapKind
-		action string
-	}{{claim.ResolveComplete, "claim.complete"}, {claim.ResolveRetry, "claim.retry"}} {
-		ready := slices.DeleteFunc(withStatus(rows, warifuv1.RowStatus_ROW_STATUS_READY), func(r fileRow) bool { return r.verb.Kind != group.kind })
+	for _, kind := range []claim.SwapKind{claim.ResolveComplete, claim.ResolveRetry} {
+		ready := slices.DeleteFunc(withStatus(rows, warifuv1.RowStatus_ROW_STATUS_READY), func(r fileRow) bool { return r.verb.Kind != kind })
 		for batch := range slices.Chunk(ready, bulkMax) {
-			if err := s.applyRows(ctx, actor, batch, group.action, m.GetReason()); err != nil {
+			if err := s.applyRows(ctx, actor, batch, m.GetReason()); err != nil {
 				return nil, afterChanges(err, len(withStatus(rows, warifuv1.RowStatus_ROW_STATUS_CHANGED)))
 			}
 		}
@@ -162,7 +167,7 @@ func checkRow(check *wire.Validator, r *claimfile.Row, fallback warifuv1.RowActi
 		lines[key] = r.Line
 	}
 	if row.GetDetail() == "" {
-		row.verb = claim.Verb{Key: key, Fence: r.Fence, State: claim.InDoubt}
+		row.verb.Verb = claim.Verb{Key: key, Fence: r.Fence, State: claim.InDoubt}
 		row.setVerb(check, r)
 	}
 	return row
@@ -180,18 +185,39 @@ func (row *fileRow) setVerb(check *wire.Validator, r *claimfile.Row) {
 			row.Detail = "a retry stores no result; empty the result cell, or change the action"
 			return
 		}
+		row.setStep(r.Step, claim.StepNoEffect, nil)
 	case warifuv1.RowAction_ROW_ACTION_REJECT:
 		completion.Outcome = warifuv1.Outcome_OUTCOME_REJECTED
-		fallthrough
+		row.setCompletion(check, completion)
 	case warifuv1.RowAction_ROW_ACTION_RESOLVE:
-		result, f := check.Completion(completion, "row")
-		if f != nil {
-			row.Detail = f.Message
-			return
+		switch {
+		case r.Step == "":
+			row.setCompletion(check, completion)
+		case isJSON(completion.GetResult()):
+			row.setStep(r.Step, claim.StepFinished, completion.GetResult())
+		default:
+			row.Detail = "the row resolves a step, so its result must be " + limitStepResult
 		}
-		row.verb.Kind, row.verb.Result = claim.ResolveComplete, result
 	}
-	row.Status = warifuv1.RowStatus_ROW_STATUS_READY
+	if row.GetDetail() == "" {
+		row.Status = warifuv1.RowStatus_ROW_STATUS_READY
+	}
+}
+
+func (row *fileRow) setCompletion(check *wire.Validator, completion *warifuv1.Completion) {
+	result, f := check.Completion(completion, "row")
+	if f != nil {
+		row.Detail = f.Message
+		return
+	}
+	row.verb.Kind, row.verb.Result = claim.ResolveComplete, result
+}
+
+// setStep limits the verb to the step that the cell shows, if any. Its name comes from the record later.
+func (row *fileRow) setStep(cell string, status claim.StepStatus, result []byte) {
+	if cell != "" {
+		row.stepCell, row.verb.Kind, row.verb.Step = cell, claim.ResolveRetry, &claim.StepReport{Status: status, Result: result}
+	}
 }
 
 // judgeRows sets the status of each row from its claim's current record.
@@ -211,40 +237,18 @@ func (s *Service) judgeRows(ctx context.Context, rows []fileRow) error {
 		if found[i].Err != nil {
 			return apierr.ForRead(found[i].Err)
 		}
-		rows[i].Status, rows[i].Detail = judge(&rows[i].verb, &found[i].Record, found[i].Now)
+		rows[i].judge(&found[i].Record, found[i].Now)
 	}
 	return nil
 }
 
-func judge(v *claim.Verb, rec *claim.Record, now claim.Time) (status warifuv1.RowStatus, detail string) {
-	ruling, _ := v.Rule(rec, now)
-	// After a retry, a worker soon claims the event with a new fencing token. Only the history then
-	// shows that the row was applied.
-	retried := func(e claim.Entry) bool { return e.Verb == claim.ResolveRetry && e.Fence == v.Fence }
-	switch {
-	case ruling == claim.SwapAllowed:
-		return warifuv1.RowStatus_ROW_STATUS_READY, ""
-	case ruling == claim.Done, v.Kind == claim.ResolveRetry && slices.ContainsFunc(rec.Timeline(now).Entries, retried):
-		return warifuv1.RowStatus_ROW_STATUS_ALREADY_RESOLVED, ""
-	case rec.State == claim.Absent:
-		detail = "the claim has no record; it has expired or was erased"
-	case rec.Fence != v.Fence:
-		detail = fmt.Sprintf("the event was granted again, with fencing token %d, and is %s", rec.Fence, rec.Effective(now))
-	case rec.State == claim.Completed && v.Kind == claim.ResolveComplete:
-		detail = "the claim is COMPLETED with another outcome or result"
-	default:
-		detail = "the claim is " + rec.Effective(now).String()
-	}
-	return warifuv1.RowStatus_ROW_STATUS_MOVED_ON, detail
-}
-
 // applyRows audits and applies rows that were ready a moment ago.
-func (s *Service) applyRows(ctx context.Context, actor *wire.Actor, rows []fileRow, action, reason string) error {
-	verbs := make([]claim.Verb, len(rows))
+func (s *Service) applyRows(ctx context.Context, actor *wire.Actor, rows []fileRow, reason string) error {
+	verbs := make([]verb, len(rows))
 	for i := range rows {
 		verbs[i] = rows[i].verb
 	}
-	n, _, err := s.applyVerbs(ctx, actor, verbs, action, reason)
+	n, _, err := s.applyVerbs(ctx, actor, verbs, reason)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package claimadmin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -24,7 +25,7 @@ const bulkMax = 100
 
 const (
 	limitReason     = "1-1024 bytes that explain the change for the audit log"
-	limitResolution = "RESOLUTION_COMPLETE or RESOLUTION_RETRY"
+	limitResolution = "COMPLETE, RETRY, RESOLVE_STEP, RETRY_STEP or CORRECT_STEP"
 	limitNoResult   = "unset unless the resolution or action is COMPLETE"
 	limitAction     = "BULK_ACTION_RETRY, BULK_ACTION_FORGET or BULK_ACTION_COMPLETE"
 	limitBulkStates = "a list of at least one state"
@@ -36,25 +37,49 @@ var errReason = fault.Invalid("reason", limitReason)
 var errNoAudit = fault.New(warifuv1.Reason_REASON_PRECONDITION,
 	"this action requires an audit log, and this server has none")
 
-// ResolveClaim completes a claim, or releases it for a retry.
+// ResolveClaim completes a claim, releases it for a retry, or decides about one of its steps.
 func (s *Service) ResolveClaim(ctx context.Context, m *warifuv1.ResolveClaimRequest) (*warifuv1.ResolveClaimResponse, error) {
 	actor, err := wire.ResolveActor(ctx, s.cfg.Directory, m.GetTenant())
 	if err != nil {
 		return nil, err
 	}
-	v, action := claim.Verb{Kind: claim.ResolveRetry}, "claim.retry"
+	v, f := resolutionVerb(m)
+	if f != nil {
+		return nil, f
+	}
+	rec, err := s.applyVerb(ctx, actor, m, m.GetCompletion(), v)
+	return &warifuv1.ResolveClaimResponse{Record: rec}, err
+}
+
+func resolutionVerb(m *warifuv1.ResolveClaimRequest) (v verb, f *fault.Fault) {
+	v.Kind, v.SkipSteps = claim.ResolveRetry, m.GetSkipSteps()
 	switch m.GetResolution() {
 	case warifuv1.Resolution_RESOLUTION_COMPLETE:
-		v.Kind, v.OnlyInDoubt, action = claim.ResolveComplete, !m.GetUnfinished(), "claim.complete"
+		v.Kind, v.OnlyInDoubt = claim.ResolveComplete, !m.GetUnfinished()
 	case warifuv1.Resolution_RESOLUTION_RETRY:
-		if m.GetCompletion() != nil {
-			return nil, fault.Invalid("completion", limitNoResult)
-		}
+	case warifuv1.Resolution_RESOLUTION_RESOLVE_STEP, warifuv1.Resolution_RESOLUTION_CORRECT_STEP:
+		v.Step = &claim.StepReport{Name: m.GetStep(), Status: claim.StepFinished, Result: m.GetStepResult()}
+		v.corrects = m.GetResolution() == warifuv1.Resolution_RESOLUTION_CORRECT_STEP
+	case warifuv1.Resolution_RESOLUTION_RETRY_STEP:
+		v.Step = &claim.StepReport{Name: m.GetStep(), Status: claim.StepNoEffect}
 	default:
-		return nil, fault.Invalid("resolution", limitResolution)
+		return v, fault.Invalid("resolution", limitResolution)
 	}
-	rec, err := s.applyVerb(ctx, actor, m, m.GetCompletion(), v, action)
-	return &warifuv1.ResolveClaimResponse{Record: rec}, err
+	switch {
+	case v.Kind != claim.ResolveComplete && m.GetCompletion() != nil:
+		return v, fault.Invalid("completion", limitNoResult)
+	case v.Kind != claim.ResolveComplete && v.SkipSteps:
+		return v, fault.Invalid("skip_steps", limitNoResult)
+	case v.Step == nil && m.GetStep() != "":
+		return v, fault.Invalid("step", "empty unless the resolution is RESOLVE_STEP, RETRY_STEP or CORRECT_STEP")
+	case !v.finishesStep() && len(m.GetStepResult()) > 0:
+		return v, fault.Invalid("step_result", "empty unless the resolution is RESOLVE_STEP or CORRECT_STEP")
+	case v.finishesStep() && !isJSON(m.GetStepResult()):
+		return v, fault.Invalid("step_result", limitStepResult)
+	case v.Step != nil:
+		return v, wire.CheckStepName("step", m.GetStep())
+	}
+	return v, nil
 }
 
 // ForgetClaim marks a record as forgotten, so that the next delivery counts as a new event.
@@ -63,7 +88,7 @@ func (s *Service) ForgetClaim(ctx context.Context, m *warifuv1.ForgetClaimReques
 	if err != nil {
 		return nil, err
 	}
-	rec, err := s.applyVerb(ctx, actor, m, nil, claim.Verb{Kind: claim.Forget}, "claim.forget")
+	rec, err := s.applyVerb(ctx, actor, m, nil, verb{Verb: claim.Verb{Kind: claim.Forget}})
 	return &warifuv1.ForgetClaimResponse{Record: rec}, err
 }
 
@@ -98,7 +123,7 @@ func (s *Service) validateRequest(actor *wire.Actor, m claimRequest) (*wire.Vali
 }
 
 func (s *Service) applyVerb(
-	ctx context.Context, actor *wire.Actor, m changeRequest, result *warifuv1.Completion, v claim.Verb, action string,
+	ctx context.Context, actor *wire.Actor, m changeRequest, result *warifuv1.Completion, v verb,
 ) (*warifuv1.ClaimRecord, error) {
 	check, key, f := s.validateRequest(actor, m)
 	if f != nil {
@@ -114,7 +139,7 @@ func (s *Service) applyVerb(
 			return nil, f
 		}
 	}
-	n, last, err := s.applyVerbs(ctx, actor, []claim.Verb{v}, action, m.GetReason())
+	n, last, err := s.applyVerbs(ctx, actor, []verb{v}, m.GetReason())
 	if err != nil {
 		return nil, err
 	}
@@ -123,6 +148,9 @@ func (s *Service) applyVerb(
 	}
 	rec := wire.RecordMessage(&last.Record, last.Now)
 	rec.Consumer, rec.EventId = v.Key.Consumer, v.Key.EventID
+	for _, step := range rec.GetSteps() { // the scope resolve does not allow reading results
+		step.Result = nil
+	}
 	return rec, nil
 }
 
@@ -130,8 +158,9 @@ type verbCounts struct{ done, conflicts int }
 
 // applyVerbs applies operator actions ("verbs"), such as completing or forgetting a claim, and
 // returns counts of their outcomes and the last record examined. It writes their audit entries
-// first, so that no change goes unlogged. An action that then fails gets a second entry.
-func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.Verb, action, reason string) (n verbCounts, last storage.Found, err error) {
+// first, so that no change goes unlogged. An action that then fails gets a second entry. If a
+// record's steps forbid its verb, no verb is applied.
+func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []verb, reason string) (n verbCounts, last storage.Found, err error) {
 	if s.cfg.Registry == nil {
 		return n, last, errNoAudit
 	}
@@ -143,7 +172,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 	if err != nil {
 		return n, last, apierr.ForRead(err)
 	}
-	var allowed []*claim.Verb
+	var allowed []*verb
 	var swaps []claim.Swap
 	var entries []registry.AuditEntry
 	inDoubt, live := map[claim.Key]bool{}, map[claim.Key]bool{}
@@ -153,14 +182,17 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 			return n, last, apierr.ForRead(last.Err)
 		}
 		vs[i].Actor, vs[i].Reason = actor.Call.Actor(), reason
-		ruling, sw := vs[i].Rule(&last.Record, last.Now)
+		ruling, sw, refusal := vs[i].rule(&last.Record, last.Now)
+		if refusal != nil {
+			return n, last, refusal
+		}
 		switch ruling {
 		case claim.Done:
 			n.done++
 		case claim.Refused:
 			n.conflicts++
 		case claim.SwapAllowed:
-			swaps, entries = append(swaps, sw), append(entries, s.auditEntry(actor, &vs[i].Key, &last, action, reason))
+			swaps, entries = append(swaps, sw), append(entries, s.verbEntry(actor, &vs[i], &last))
 			allowed = append(allowed, &vs[i])
 			inDoubt[sw.Key] = last.Record.Effective(last.Now) == claim.InDoubt
 			live[sw.Key] = last.Record.Live(last.Now)
@@ -180,7 +212,7 @@ func (s *Service) applyVerbs(ctx context.Context, actor *wire.Actor, vs []claim.
 		switch last = found[i]; {
 		case last.Applied:
 			n.done++
-			if inDoubt[swaps[i].Key] {
+			if inDoubt[swaps[i].Key] && last.Record.StepState != claim.StepOpen {
 				resolved = append(resolved, swaps[i].Key)
 			}
 			if live[swaps[i].Key] && s.cfg.Quotas != nil {
@@ -237,6 +269,17 @@ func failureSuffix(err error) string {
 	return ".missed"
 }
 
+// verbEntry adds to an audit entry which step it is about. That part repeats the event's names, by
+// which an erasure finds it.
+func (s *Service) verbEntry(actor *wire.Actor, v *verb, f *storage.Found) registry.AuditEntry {
+	entry := s.auditEntry(actor, &v.Key, f, v.action(), v.Reason)
+	if v.Step != nil {
+		about := map[string]string{"consumer": v.Key.Consumer, "eventId": v.Key.EventID, "step": v.Step.Name}
+		entry.After, _ = json.Marshal(about) //nolint:errchkjson // strings always marshal
+	}
+	return entry
+}
+
 func (s *Service) auditEntry(actor *wire.Actor, k *claim.Key, f *storage.Found, action, reason string) registry.AuditEntry {
 	// Omit the result, because the audit log is permanent and not encrypted.
 	before, err := protojson.Marshal(wire.RecordWithoutResult(&f.Record, f.Now))
@@ -268,14 +311,14 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	if err != nil {
 		return nil, err
 	}
-	v, action, f := bulkVerb(actor, m)
+	v, f := bulkVerb(actor, m)
 	if f != nil {
 		return nil, f
 	}
 	if len(m.GetClaims()) > 0 {
-		return s.resolveListed(ctx, actor, m, &v, action)
+		return s.resolveListed(ctx, actor, m, &v)
 	}
-	l, f := s.parseFilter(actor, action, m, bulkMax)
+	l, f := s.parseFilter(actor, v.action(), m, bulkMax)
 	if f != nil {
 		return nil, f
 	}
@@ -283,7 +326,8 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 	if err != nil {
 		return nil, apierr.ForRead(err)
 	}
-	var vs []claim.Verb
+	var vs []verb
+	var halfDone uint32
 	for rec, now := range found.all {
 		v.Key, v.Fence, v.State = rec.Key, rec.Fence, rec.Effective(now)
 		if v.Kind == claim.ResolveComplete && v.State != claim.InDoubt {
@@ -292,51 +336,61 @@ func (s *Service) ResolveClaims(ctx context.Context, m *warifuv1.ResolveClaimsRe
 		if v.Kind == claim.ResolveRetry && v.State == claim.Released && !rec.HoldsBack() {
 			continue // it has nothing to clear
 		}
-		if ruling, _ := v.Rule(rec, now); ruling == claim.SwapAllowed {
-			vs = append(vs, v)
+		ruling, _, refusal := v.rule(rec, now)
+		if refusal != nil {
+			return nil, refusal
+		}
+		if ruling != claim.SwapAllowed {
+			continue
+		}
+		if vs = append(vs, v); v.skipsSteps(rec) {
+			halfDone++
 		}
 	}
 	res := &warifuv1.ResolveClaimsResponse{
-		Matched: uint32(len(vs)), Scanned: found.scanned, NextPageToken: found.nextPageToken, //nolint:gosec // at most bulkMax
+		Matched: uint32(len(vs)), HalfDone: halfDone, Scanned: found.scanned, NextPageToken: found.nextPageToken, //nolint:gosec // at most bulkMax
 	}
 	if m.GetDryRun() || len(vs) == 0 {
 		res.Claims = claimVersions(vs)
 		return res, nil
 	}
-	n, _, err := s.applyVerbs(ctx, actor, vs, action, m.GetReason())
+	n, _, err := s.applyVerbs(ctx, actor, vs, m.GetReason())
 	res.Changed, res.MovedOn = uint32(n.done), uint32(n.conflicts) //nolint:gosec // at most bulkMax
 	return res, err
 }
 
-// bulkVerb validates the request, and returns its verb and the action name for the audit log.
-func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v claim.Verb, action string, f *fault.Fault) {
+// bulkVerb validates the request, and returns its verb.
+func bulkVerb(actor *wire.Actor, m *warifuv1.ResolveClaimsRequest) (v verb, f *fault.Fault) {
 	switch n := len(m.GetReason()); {
 	case n == 0 && !m.GetDryRun(), n > registry.TextBytesMax:
-		return v, "", errReason
+		return v, errReason
 	case m.GetConsumer() == "":
-		return v, "", fault.Invalid("consumer", limitBulkNamed)
+		return v, fault.Invalid("consumer", limitBulkNamed)
 	case len(m.GetStates()) == 0 && len(m.GetClaims()) == 0:
-		return v, "", fault.Invalid("states", limitBulkStates)
+		return v, fault.Invalid("states", limitBulkStates)
 	}
 	switch m.GetAction() {
 	case warifuv1.BulkAction_BULK_ACTION_RETRY:
-		v.Kind, action = claim.ResolveRetry, "claim.retry"
+		v.Kind = claim.ResolveRetry
 	case warifuv1.BulkAction_BULK_ACTION_FORGET:
-		v.Kind, action = claim.Forget, "claim.forget"
+		v.Kind = claim.Forget
 	case warifuv1.BulkAction_BULK_ACTION_COMPLETE:
 		check := &wire.Validator{Tenant: actor.Tenant, Principal: actor.Call.Principal, PostGrant: true}
 		if _, f = check.Key(m.GetConsumer(), "any"); f != nil {
-			return v, "", f
+			return v, f
 		}
-		v.Kind, action = claim.ResolveComplete, "claim.complete"
+		v.Kind, v.SkipSteps = claim.ResolveComplete, m.GetSkipSteps()
 		if v.Result, f = check.Completion(m.GetCompletion(), "completion"); f != nil {
-			return v, "", f
+			return v, f
 		}
 	default:
-		return v, "", fault.Invalid("action", limitAction)
+		return v, fault.Invalid("action", limitAction)
 	}
 	if v.Kind != claim.ResolveComplete && m.GetCompletion() != nil {
-		return v, "", fault.Invalid("completion", limitNoResult)
+		return v, fault.Invalid("completion", limitNoResult)
 	}
-	return v, action, nil
+	if v.Kind != claim.ResolveComplete && m.GetSkipSteps() {
+		return v, fault.Invalid("skip_steps", limitNoResult)
+	}
+	return v, nil
 }

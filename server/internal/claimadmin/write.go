@@ -10,13 +10,13 @@ import (
 // writeVerbs writes the swap of each verb. The lease monitor may store IN_DOUBT after a record was
 // read, which changes nothing that the operator saw. So a swap that missed gets one more try, if its
 // verb still applies to the current record.
-func writeVerbs(ctx context.Context, store storage.Store, verbs []*claim.Verb, swaps []claim.Swap) []storage.Found {
+func writeVerbs(ctx context.Context, store storage.Store, verbs []*verb, swaps []claim.Swap) []storage.Found {
 	found := replace(ctx, store, swaps)
 	var missed []int
 	var again []claim.Swap
-	for i, verb := range verbs {
+	for i, v := range verbs {
 		if f := &found[i]; !f.Applied && f.Err == nil {
-			if ruling, swap := verb.Rule(&f.Record, f.Now); ruling == claim.SwapAllowed {
+			if ruling, swap, _ := v.rule(&f.Record, f.Now); ruling == claim.SwapAllowed {
 				missed, again = append(missed, i), append(again, swap)
 			}
 		}

@@ -26,13 +26,13 @@ func TestResolutionConflictsOnlyWithAVisibleChange(t *testing.T) {
 		}
 		now = now.Add(time.Minute)
 		read := found[0].Record
-		verb := &claim.Verb{Kind: claim.ResolveRetry, Key: key, Fence: read.Fence, State: claim.InDoubt}
-		_, swap := verb.Rule(&read, claim.FromTime(now))
+		retry := &verb{Verb: claim.Verb{Kind: claim.ResolveRetry, Key: key, Fence: read.Fence, State: claim.InDoubt}}
+		_, swap := retry.Rule(&read, claim.FromTime(now))
 		if other := replace(t.Context(), store, []claim.Swap{claim.NewSwap(concurrent, &read, nil)}); !other[0].Applied {
 			t.Fatalf("the concurrent %v was not applied: %v", concurrent, other[0].Err)
 		}
 
-		got := writeVerbs(t.Context(), store, []*claim.Verb{verb}, []claim.Swap{swap})[0]
+		got := writeVerbs(t.Context(), store, []*verb{retry}, []claim.Swap{swap})[0]
 		if got.Err != nil || got.Record.State != want || got.Applied != (want == claim.Released) {
 			t.Errorf("after a concurrent %v: state %v, applied %v, error %v; want state %v, applied only if released", concurrent, got.Record.State, got.Applied, got.Err, want)
 		}

@@ -164,10 +164,17 @@ func TestEverySpreadsheetSaveFormatReadsBackTheSameRows(t *testing.T) {
 	}
 }
 
-// The files are the export after a real spreadsheet program. See testdata/README.md.
+// The files are the export of 0.2.0, which has no step column, after a real spreadsheet program.
+// See testdata/README.md.
 func TestFilesSavedByGnumericReadBackTheSameRows(t *testing.T) {
 	t.Parallel()
-	if !bytes.Equal(must(os.ReadFile("testdata/exported.csv")), must(Write("shop", samples(), true))) {
+	rowsOf := func(file []byte) [][]string { return must(csv.NewReader(bytes.NewReader(file)).ReadAll()) }
+	current := rowsOf(must(Write("shop", samples(), true)))
+	step := slices.Index(current[0], columnStep)
+	for i := range current {
+		current[i] = slices.Delete(current[i], step, step+1)
+	}
+	if !slices.EqualFunc(rowsOf(must(os.ReadFile("testdata/exported.csv"))), current, slices.Equal) {
 		t.Error("the export has changed; regenerate the files in testdata")
 	}
 	files := must(filepath.Glob("testdata/gnumeric-*"))
@@ -186,7 +193,7 @@ func TestFilesSavedByGnumericReadBackTheSameRows(t *testing.T) {
 // The key column encodes the row's consumer, event ID and fence, so that a changed cell is detected.
 func TestCorruptRowIsReportedWithItsLine(t *testing.T) {
 	t.Parallel()
-	const action, id, consumer, fence, key = 0, 1, 2, 11, 12
+	const action, id, consumer, fence, key = 0, 1, 2, 12, 13
 	number := 1 + len(plainIDs) // the row of the long number, which precedes that of 007
 	for name, corrupt := range map[string]func(row, next []string){
 		"rounded ID":            func(row, _ []string) { row[id] = "1.23457E+19" },

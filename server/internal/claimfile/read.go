@@ -139,7 +139,7 @@ func (p *Position) setColumns(names []string) error {
 	p.Columns, p.Width = map[string]int{}, len(names)
 	for i, name := range names {
 		switch name {
-		case columnAction, columnEventID, columnConsumer, columnFence, columnResult, columnContentType, columnKey:
+		case columnAction, columnEventID, columnConsumer, columnFence, columnStep, columnResult, columnContentType, columnKey:
 			if _, twice := p.Columns[name]; twice {
 				return fmt.Errorf("the header has the column %s twice; rename one of them", name)
 			}

@@ -32,6 +32,7 @@ type Row struct {
 	Fence               claim.Fence
 	Action              Action
 	Result, ContentType string
+	Step                string // the cell as it was read; FindStep returns the name that it shows
 }
 
 // quotedRunesMax limits how much of a cell a problem quotes.
@@ -66,11 +67,24 @@ func (p *Position) parseRow(cells []string) (row Row, ok bool) {
 	if row.Action, ok = actions[strings.ToLower(get(columnAction))]; !ok {
 		row.Problem = fmt.Sprintf("action is %.*q; write resolve, retry, reject or skip, or leave it empty", quotedRunesMax, get(columnAction))
 	}
+	row.Step = get(columnStep)
 	row.Result, row.ContentType = strings.TrimPrefix(get(columnResult), textMarker), get(columnContentType)
 	if strings.ContainsRune(row.Result, utf8.RuneError) {
 		row.Problem = "result has the replacement character U+FFFD, so a program opened the file in the wrong encoding; retype the result"
 	}
 	return row, true
+}
+
+// FindStep returns the name of the step that a cell shows.
+func FindStep(shown string, steps []claim.StepRecord) (name string, ok bool) {
+	i := slices.IndexFunc(steps, func(s claim.StepRecord) bool { return cell(s.Name) == shown })
+	if i < 0 {
+		i = slices.IndexFunc(steps, func(s claim.StepRecord) bool { return shows(shown, s.Name) })
+	}
+	if i < 0 {
+		return "", false
+	}
+	return steps[i].Name, true
 }
 
 func (p *Position) keyProblem(key string, cells int) string {

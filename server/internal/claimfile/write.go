@@ -15,6 +15,7 @@ const (
 	columnEventID     = "event_id"
 	columnConsumer    = "consumer"
 	columnFence       = "fence"
+	columnStep        = "step"
 	columnResult      = "result"
 	columnContentType = "content_type"
 	columnKey         = "row_key"
@@ -28,6 +29,7 @@ type Claim struct {
 	Key                   claim.Key
 	Fence                 claim.Fence
 	Description           claim.Description
+	Step                  string // an open step, if there is one
 	Attempt               uint32
 	GrantedAt, LeaseUntil time.Time
 }
@@ -39,14 +41,14 @@ func Write(tenant string, claims []Claim, first bool) ([]byte, error) {
 	if first {
 		b.WriteString(byteOrderMark)
 		rows = append(rows, []string{
-			columnAction, columnEventID, columnConsumer, "operation", "reference", "granted_at", "lease_until", "attempt",
+			columnAction, columnEventID, columnConsumer, "operation", "reference", columnStep, "granted_at", "lease_until", "attempt",
 			columnResult, columnContentType, "tenant", columnFence, columnKey,
 		})
 	}
 	for i := range claims {
 		c := &claims[i]
 		rows = append(rows, []string{
-			"", cell(c.Key.EventID), cell(c.Key.Consumer), cell(c.Description.Operation), cell(c.Description.Reference),
+			"", cell(c.Key.EventID), cell(c.Key.Consumer), cell(c.Description.Operation), cell(c.Description.Reference), cell(c.Step),
 			c.GrantedAt.UTC().Format(time.RFC3339), c.LeaseUntil.UTC().Format(time.RFC3339), strconv.FormatUint(uint64(c.Attempt), 10),
 			"", "", cell(tenant), cell(fenceText(c.Fence)), rowKey(c.Key, c.Fence),
 		})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/internal/format"
+	"github.com/warifu/warifu/retention/doubt"
 	"github.com/warifu/warifu/retention/window"
 	"github.com/warifu/warifu/storage/claim"
 )
@@ -20,7 +21,8 @@ const replayAdvice = " Replay the message, or retry the claim so that the next d
 // standing returns the event's progress. It is empty for an event without stored progress, whose expired
 // lease may have nothing to do with the consumer loop.
 func (e *event) standing() claim.Standing {
-	if !e.record.HoldsBack() {
+	// A record that is in doubt for its expiry no longer shows that its last attempt was released, and did not crash.
+	if !e.record.HoldsBack() || e.record.State == claim.InDoubt && doubt.Reason(&e.record) == doubt.HalfDone {
 		return claim.Standing{}
 	}
 	return e.record.Standing(e.now)
@@ -45,8 +47,12 @@ func (e *event) nextRunSentence() string {
 		return ""
 	case state == claim.InProgress && r.AtCap():
 		return "The consumer allows no more attempts."
-	case r.EndsInDoubt():
+	case r.StepState == claim.StepOpen:
+		return "Because a step is open, the claim goes into doubt next."
+	case state == claim.InProgress && r.Policy.Hold:
 		return "Under HOLD, the claim goes into doubt next."
+	case r.Overdue(e.now):
+		return "The event has reached its expiry half done, so it goes into doubt next."
 	case s.GivenUp:
 		return "Its consumer has given the event up, and dead-letters its message." + replayAdvice
 	case s.Crashes >= crashesToDeadLetter:

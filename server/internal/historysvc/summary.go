@@ -9,9 +9,9 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// summary describes the event in a few sentences. It contains no client-supplied text.
+// summary describes the event in a few sentences. Its only client-supplied text is the quoted names of steps.
 func (e *event) summary(t *claim.Timeline) string {
-	sentences := []string{e.stateSentence(t), e.crashSentence(), e.nextRunSentence(), causeSentence(&e.record, t)}
+	sentences := []string{e.stateSentence(t), e.stepsSentence(), e.crashSentence(), e.nextRunSentence(), causeSentence(&e.record, t)}
 	for _, d := range e.deliveries {
 		sentences = append(sentences, deliverySentence(&d), observedSentence(&d))
 	}
@@ -26,6 +26,9 @@ func (e *event) stateSentence(t *claim.Timeline) string {
 	case claim.InProgress:
 		return e.inProgressSentence()
 	case claim.InDoubt:
+		if sentence := stepDoubtSentence(r); sentence != "" {
+			return sentence
+		}
 		if t.Entries[len(t.Entries)-1].Status == claim.StatusFailed {
 			return fmt.Sprintf("Attempt %d failed, and may have had an effect. An operator must resolve the claim.", r.Attempt)
 		}
@@ -57,6 +60,8 @@ func (e *event) inProgressSentence() string {
 
 func releasedSentence(r *claim.Record, t *claim.Timeline) string {
 	switch {
+	case lastVerb(t) == claim.ResolveRetry && r.StepState == claim.StepsFinished:
+		return fmt.Sprintf("An operator released attempt %d, so that the event continues.", r.Attempt)
 	case lastVerb(t) == claim.ResolveRetry:
 		return fmt.Sprintf("An operator released attempt %d for a retry.", r.Attempt)
 	case r.Abandoned:

@@ -38,7 +38,15 @@ const (
 	Resolution_RESOLUTION_COMPLETE Resolution = 1
 	// The side effect did not happen or is safe to repeat. The next claim is granted.
 	// It clears the event's crashes and its schedule, also if the claim is already RELEASED.
+	// All open steps run again, and finished ones do not.
 	Resolution_RESOLUTION_RETRY Resolution = 2
+	// The step's effect happened. The next grant gets step_result, and runs the remaining steps.
+	// A step that the record does not have is accepted only while no step is open.
+	Resolution_RESOLUTION_RESOLVE_STEP Resolution = 3
+	// The open step's effect did not happen, so the step runs again.
+	Resolution_RESOLUTION_RETRY_STEP Resolution = 4
+	// Replaces the result of a finished step with step_result.
+	Resolution_RESOLUTION_CORRECT_STEP Resolution = 5
 )
 
 // Enum value maps for Resolution.
@@ -47,11 +55,17 @@ var (
 		0: "RESOLUTION_UNSPECIFIED",
 		1: "RESOLUTION_COMPLETE",
 		2: "RESOLUTION_RETRY",
+		3: "RESOLUTION_RESOLVE_STEP",
+		4: "RESOLUTION_RETRY_STEP",
+		5: "RESOLUTION_CORRECT_STEP",
 	}
 	Resolution_value = map[string]int32{
-		"RESOLUTION_UNSPECIFIED": 0,
-		"RESOLUTION_COMPLETE":    1,
-		"RESOLUTION_RETRY":       2,
+		"RESOLUTION_UNSPECIFIED":  0,
+		"RESOLUTION_COMPLETE":     1,
+		"RESOLUTION_RETRY":        2,
+		"RESOLUTION_RESOLVE_STEP": 3,
+		"RESOLUTION_RETRY_STEP":   4,
+		"RESOLUTION_CORRECT_STEP": 5,
 	}
 )
 
@@ -553,7 +567,16 @@ type ResolveClaimRequest struct {
 	// Required. The reason, recorded in the audit log. 1-1024 bytes.
 	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Lets COMPLETE apply to a claim that is IN_PROGRESS or RELEASED, and not only to one in doubt.
-	Unfinished    bool `protobuf:"varint,9,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Unfinished bool `protobuf:"varint,9,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	// The step's name, with RESOLVE_STEP, RETRY_STEP and CORRECT_STEP. Each of them releases the
+	// claim as RETRY does, unless another step stays open.
+	Step string `protobuf:"bytes,10,opt,name=step,proto3" json:"step,omitempty"`
+	// JSON, with RESOLVE_STEP and CORRECT_STEP. It must fit in the result limit, which the
+	// event's steps share.
+	StepResult []byte `protobuf:"bytes,11,opt,name=step_result,json=stepResult,proto3" json:"step_result,omitempty"`
+	// Confirms COMPLETE while a step is open, although the remaining steps then never run.
+	// Without it, the call fails with REASON_PRECONDITION.
+	SkipSteps     bool `protobuf:"varint,12,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,9 +674,31 @@ func (x *ResolveClaimRequest) GetUnfinished() bool {
 	return false
 }
 
+func (x *ResolveClaimRequest) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *ResolveClaimRequest) GetStepResult() []byte {
+	if x != nil {
+		return x.StepResult
+	}
+	return nil
+}
+
+func (x *ResolveClaimRequest) GetSkipSteps() bool {
+	if x != nil {
+		return x.SkipSteps
+	}
+	return false
+}
+
 type ResolveClaimResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Record        *ClaimRecord           `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The record, without the results of steps.
+	Record        *ClaimRecord `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,7 +1182,10 @@ type ResolveClaimsRequest struct {
 	AttemptsMin uint32    `protobuf:"varint,12,opt,name=attempts_min,json=attemptsMin,proto3" json:"attempts_min,omitempty"`
 	// The claims of one page of a dry run, at most 100. Only these are changed, and only if
 	// their fencing token and state are still the same. The filters and page_token must be empty.
-	Claims        []*ClaimVersion `protobuf:"bytes,13,rep,name=claims,proto3" json:"claims,omitempty"`
+	Claims []*ClaimVersion `protobuf:"bytes,13,rep,name=claims,proto3" json:"claims,omitempty"`
+	// As in ResolveClaimRequest. Without it, one claim with an open step fails the call, also in
+	// a dry run, and no claim on the page is changed.
+	SkipSteps     bool `protobuf:"varint,14,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1263,6 +1311,13 @@ func (x *ResolveClaimsRequest) GetClaims() []*ClaimVersion {
 	return nil
 }
 
+func (x *ResolveClaimsRequest) GetSkipSteps() bool {
+	if x != nil {
+		return x.SkipSteps
+	}
+	return false
+}
+
 // ClaimVersion identifies a claim as it was when it was read.
 type ClaimVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1338,7 +1393,10 @@ type ResolveClaimsResponse struct {
 	Scanned uint32 `protobuf:"varint,5,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	// In a dry run, the matching claims on this page. Send them in ResolveClaimsRequest.claims
 	// after a person has confirmed them.
-	Claims        []*ClaimVersion `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`
+	Claims []*ClaimVersion `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`
+	// With COMPLETE and a filter, how many of the matching claims have a finished or open step.
+	// Their remaining steps never run.
+	HalfDone      uint32 `protobuf:"varint,7,opt,name=half_done,json=halfDone,proto3" json:"half_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1413,6 +1471,13 @@ func (x *ResolveClaimsResponse) GetClaims() []*ClaimVersion {
 		return x.Claims
 	}
 	return nil
+}
+
+func (x *ResolveClaimsResponse) GetHalfDone() uint32 {
+	if x != nil {
+		return x.HalfDone
+	}
+	return 0
 }
 
 // Consumer is a declared consumer with its policy.
@@ -3993,7 +4058,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x12ListClaimsResponse\x12.\n" +
 	"\x06claims\x18\x01 \x03(\v2\x16.warifu.v1.ClaimRecordR\x06claims\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
-	"\ascanned\x18\x03 \x01(\rR\ascanned\"\xea\x02\n" +
+	"\ascanned\x18\x03 \x01(\rR\ascanned\"\xbe\x03\n" +
 	"\x13ResolveClaimRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -4009,7 +4074,13 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\x06reason\x18\b \x01(\tR\x06reason\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\t \x01(\bR\n" +
-	"unfinished\"F\n" +
+	"unfinished\x12\x12\n" +
+	"\x04step\x18\n" +
+	" \x01(\tR\x04step\x12\x1f\n" +
+	"\vstep_result\x18\v \x01(\fR\n" +
+	"stepResult\x12\x1d\n" +
+	"\n" +
+	"skip_steps\x18\f \x01(\bR\tskipSteps\"F\n" +
 	"\x14ResolveClaimResponse\x12.\n" +
 	"\x06record\x18\x01 \x01(\v2\x16.warifu.v1.ClaimRecordR\x06record\"\xdb\x01\n" +
 	"\x12ForgetClaimRequest\x12\x16\n" +
@@ -4039,7 +4110,7 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x14\n" +
 	"\x05fence\x18\x03 \x01(\x03R\x05fence\x12\x1a\n" +
 	"\bassignee\x18\x04 \x01(\tR\bassignee\x12?\n" +
-	"\rassigned_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fassignedTime\"\x8a\x04\n" +
+	"\rassigned_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fassignedTime\"\xa9\x04\n" +
 	"\x14ResolveClaimsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12&\n" +
@@ -4057,18 +4128,21 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	" \x01(\tR\tpageToken\x12.\n" +
 	"\boutcomes\x18\v \x03(\x0e2\x12.warifu.v1.OutcomeR\boutcomes\x12!\n" +
 	"\fattempts_min\x18\f \x01(\rR\vattemptsMin\x12/\n" +
-	"\x06claims\x18\r \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\"g\n" +
+	"\x06claims\x18\r \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\x12\x1d\n" +
+	"\n" +
+	"skip_steps\x18\x0e \x01(\bR\tskipSteps\"g\n" +
 	"\fClaimVersion\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x03R\x05fence\x12&\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"\xd9\x01\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x10.warifu.v1.StateR\x05state\"\xf6\x01\n" +
 	"\x15ResolveClaimsResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\rR\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\rR\achanged\x12\x19\n" +
 	"\bmoved_on\x18\x03 \x01(\rR\amovedOn\x12&\n" +
 	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\x12\x18\n" +
 	"\ascanned\x18\x05 \x01(\rR\ascanned\x12/\n" +
-	"\x06claims\x18\x06 \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\"\xce\x02\n" +
+	"\x06claims\x18\x06 \x03(\v2\x17.warifu.v1.ClaimVersionR\x06claims\x12\x1b\n" +
+	"\thalf_done\x18\a \x01(\rR\bhalfDone\"\xce\x02\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
 	"\x06policy\x18\x02 \x01(\v2\x19.warifu.v1.ConsumerPolicyR\x06policy\x12\x12\n" +
@@ -4276,12 +4350,15 @@ const file_warifu_v1_admin_proto_rawDesc = "" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12)\n" +
 	"\x06change\x18\x03 \x01(\v2\x11.warifu.v1.ChangeR\x06change\"P\n" +
 	"\x14ShredResultsResponse\x128\n" +
-	"\vconsequence\x18\x01 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence*W\n" +
+	"\vconsequence\x18\x01 \x01(\v2\x16.warifu.v1.ConsequenceR\vconsequence*\xac\x01\n" +
 	"\n" +
 	"Resolution\x12\x1a\n" +
 	"\x16RESOLUTION_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13RESOLUTION_COMPLETE\x10\x01\x12\x14\n" +
-	"\x10RESOLUTION_RETRY\x10\x02*r\n" +
+	"\x10RESOLUTION_RETRY\x10\x02\x12\x1b\n" +
+	"\x17RESOLUTION_RESOLVE_STEP\x10\x03\x12\x19\n" +
+	"\x15RESOLUTION_RETRY_STEP\x10\x04\x12\x1b\n" +
+	"\x17RESOLUTION_CORRECT_STEP\x10\x05*r\n" +
 	"\n" +
 	"BulkAction\x12\x1b\n" +
 	"\x17BULK_ACTION_UNSPECIFIED\x10\x00\x12\x15\n" +

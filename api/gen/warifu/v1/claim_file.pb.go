@@ -30,9 +30,11 @@ type RowAction int32
 const (
 	// The claim stays in doubt.
 	RowAction_ROW_ACTION_UNSPECIFIED RowAction = 0
-	// The effect happened. The claim is completed as SUCCEEDED.
+	// The effect happened. The claim is completed as SUCCEEDED. If the row names a step, only
+	// that step is resolved.
 	RowAction_ROW_ACTION_RESOLVE RowAction = 1
-	// The effect did not happen. The next claim is granted.
+	// The effect did not happen. The next claim is granted. If the row names a step, only that
+	// step is retried.
 	RowAction_ROW_ACTION_RETRY RowAction = 2
 	// The effect failed for good. The claim is completed as REJECTED.
 	RowAction_ROW_ACTION_REJECT RowAction = 3
@@ -319,7 +321,10 @@ type ResolveClaimFileRequest struct {
 	// The file's encoding, such as "shift_jis" or "utf-16le". Without it, a file that is neither UTF-8
 	// nor UTF-16 with a byte order mark gets an invalid row that names the line. A byte order mark
 	// takes precedence. Send the same value with each part.
-	Encoding      string `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
+	Encoding string `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
+	// Confirms the rows that complete or reject a whole event while a step is open. Without it, they
+	// are invalid.
+	SkipSteps     bool `protobuf:"varint,9,opt,name=skip_steps,json=skipSteps,proto3" json:"skip_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -410,6 +415,13 @@ func (x *ResolveClaimFileRequest) GetEncoding() string {
 	return ""
 }
 
+func (x *ResolveClaimFileRequest) GetSkipSteps() bool {
+	if x != nil {
+		return x.SkipSteps
+	}
+	return false
+}
+
 type ResolveClaimFileResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 500 rows, in the order of the file.
@@ -495,7 +507,11 @@ type ClaimFileRow struct {
 	// Why the row is invalid, or how its claim has moved on. The wording may change.
 	Detail string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
 	// In a dry run, the result cell as it was read. Show it to the person who applies the file.
-	Result        string `protobuf:"bytes,7,opt,name=result,proto3" json:"result,omitempty"`
+	Result string `protobuf:"bytes,7,opt,name=result,proto3" json:"result,omitempty"`
+	// The step that the row resolves or retries. Empty if the action is about the whole event.
+	Step string `protobuf:"bytes,8,opt,name=step,proto3" json:"step,omitempty"`
+	// What to know before the row is applied, such as that steps will never run. The wording may change.
+	Warning       string `protobuf:"bytes,9,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -579,6 +595,20 @@ func (x *ClaimFileRow) GetResult() string {
 	return ""
 }
 
+func (x *ClaimFileRow) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *ClaimFileRow) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 var File_warifu_v1_claim_file_proto protoreflect.FileDescriptor
 
 const file_warifu_v1_claim_file_proto_rawDesc = "" +
@@ -595,7 +625,7 @@ const file_warifu_v1_claim_file_proto_rawDesc = "" +
 	"\x17ExportClaimFileResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06claims\x18\x02 \x01(\rR\x06claims\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x82\x02\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xa1\x02\n" +
 	"\x17ResolveClaimFileRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x12\n" +
@@ -605,12 +635,14 @@ const file_warifu_v1_claim_file_proto_rawDesc = "" +
 	"\x0edefault_action\x18\x05 \x01(\x0e2\x14.warifu.v1.RowActionR\rdefaultAction\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x17\n" +
 	"\adry_run\x18\a \x01(\bR\x06dryRun\x12\x1a\n" +
-	"\bencoding\x18\b \x01(\tR\bencoding\"\xa7\x01\n" +
+	"\bencoding\x18\b \x01(\tR\bencoding\x12\x1d\n" +
+	"\n" +
+	"skip_steps\x18\t \x01(\bR\tskipSteps\"\xa7\x01\n" +
 	"\x18ResolveClaimFileResponse\x12+\n" +
 	"\x04rows\x18\x01 \x03(\v2\x17.warifu.v1.ClaimFileRowR\x04rows\x12\x1a\n" +
 	"\bconsumed\x18\x02 \x01(\rR\bconsumed\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\bencoding\x18\x04 \x01(\tR\bencoding\"\xe5\x01\n" +
+	"\bencoding\x18\x04 \x01(\tR\bencoding\"\x93\x02\n" +
 	"\fClaimFileRow\x12\x12\n" +
 	"\x04line\x18\x01 \x01(\rR\x04line\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x19\n" +
@@ -618,7 +650,9 @@ const file_warifu_v1_claim_file_proto_rawDesc = "" +
 	"\x06action\x18\x04 \x01(\x0e2\x14.warifu.v1.RowActionR\x06action\x12,\n" +
 	"\x06status\x18\x05 \x01(\x0e2\x14.warifu.v1.RowStatusR\x06status\x12\x16\n" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06result\x18\a \x01(\tR\x06result*l\n" +
+	"\x06result\x18\a \x01(\tR\x06result\x12\x12\n" +
+	"\x04step\x18\b \x01(\tR\x04step\x12\x18\n" +
+	"\awarning\x18\t \x01(\tR\awarning*l\n" +
 	"\tRowAction\x12\x1a\n" +
 	"\x16ROW_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ROW_ACTION_RESOLVE\x10\x01\x12\x14\n" +

@@ -28,7 +28,7 @@ const (
 type Webhook struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Url   string                 `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
-	// Messages leave out the event ID, operation and reference, which may be personal data.
+	// Messages leave out the event ID, operation, reference and step names, which may be personal data.
 	OmitEventIds bool  `protobuf:"varint,2,opt,name=omit_event_ids,json=omitEventIds,proto3" json:"omit_event_ids,omitempty"`
 	Version      int64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Until this time, messages also carry a signature by the secret before the last rotation.

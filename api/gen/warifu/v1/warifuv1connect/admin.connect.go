@@ -150,7 +150,7 @@ type ClaimAdminServiceClient interface {
 	// event_id_prefix is the whole ID of one. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
 	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
-	// granted. Scope: resolve.
+	// granted. It also resolves, retries or corrects one step. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
 	// ForgetClaim deletes the digests and result of a claim so that the next claim is
 	// granted. The fencing token is retained. Scope: resolve.
@@ -179,7 +179,7 @@ type ClaimAdminServiceHandler interface {
 	// event_id_prefix is the whole ID of one. Scope: read.
 	ListClaims(context.Context, *v1.ListClaimsRequest) (*v1.ListClaimsResponse, error)
 	// ResolveClaim completes an unfinished claim, or releases it so that the next claim is
-	// granted. Scope: resolve.
+	// granted. It also resolves, retries or corrects one step. Scope: resolve.
 	ResolveClaim(context.Context, *v1.ResolveClaimRequest) (*v1.ResolveClaimResponse, error)
 	// ForgetClaim deletes the digests and result of a claim so that the next claim is
 	// granted. The fencing token is retained. Scope: resolve.

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file warifu/v1/claim_file.proto.
  */
 export const file_warifu_v1_claim_file: GenFile = /*@__PURE__*/
-  fileDesc("Chp3YXJpZnUvdjEvY2xhaW1fZmlsZS5wcm90bxIJd2FyaWZ1LnYxIqkBChZFeHBvcnRDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIXCg9ldmVudF9pZF9wcmVmaXgYAyABKAkSKgoHYWdlX21pbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19taW4YBSABKA0SEgoKcGFnZV90b2tlbhgGIAEoCSJQChdFeHBvcnRDbGFpbUZpbGVSZXNwb25zZRIMCgRkYXRhGAEgASgMEg4KBmNsYWltcxgCIAEoDRIXCg9uZXh0X3BhZ2VfdG9rZW4YAyABKAkiugEKF1Jlc29sdmVDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIMCgRkYXRhGAIgASgMEgwKBGxhc3QYAyABKAgSEgoKcGFnZV90b2tlbhgEIAEoCRIsCg5kZWZhdWx0X2FjdGlvbhgFIAEoDjIULndhcmlmdS52MS5Sb3dBY3Rpb24SDgoGcmVhc29uGAYgASgJEg8KB2RyeV9ydW4YByABKAgSEAoIZW5jb2RpbmcYCCABKAkifgoYUmVzb2x2ZUNsYWltRmlsZVJlc3BvbnNlEiUKBHJvd3MYASADKAsyFy53YXJpZnUudjEuQ2xhaW1GaWxlUm93EhAKCGNvbnN1bWVkGAIgASgNEhcKD25leHRfcGFnZV90b2tlbhgDIAEoCRIQCghlbmNvZGluZxgEIAEoCSKsAQoMQ2xhaW1GaWxlUm93EgwKBGxpbmUYASABKA0SEAoIY29uc3VtZXIYAiABKAkSEAoIZXZlbnRfaWQYAyABKAkSJAoGYWN0aW9uGAQgASgOMhQud2FyaWZ1LnYxLlJvd0FjdGlvbhIkCgZzdGF0dXMYBSABKA4yFC53YXJpZnUudjEuUm93U3RhdHVzEg4KBmRldGFpbBgGIAEoCRIOCgZyZXN1bHQYByABKAkqbAoJUm93QWN0aW9uEhoKFlJPV19BQ1RJT05fVU5TUEVDSUZJRUQQABIWChJST1dfQUNUSU9OX1JFU09MVkUQARIUChBST1dfQUNUSU9OX1JFVFJZEAISFQoRUk9XX0FDVElPTl9SRUpFQ1QQAyq/AQoJUm93U3RhdHVzEhoKFlJPV19TVEFUVVNfVU5TUEVDSUZJRUQQABIWChJST1dfU1RBVFVTX0lOVkFMSUQQARIWChJST1dfU1RBVFVTX1NLSVBQRUQQAhIUChBST1dfU1RBVFVTX1JFQURZEAMSFgoSUk9XX1NUQVRVU19DSEFOR0VEEAQSHwobUk9XX1NUQVRVU19BTFJFQURZX1JFU09MVkVEEAUSFwoTUk9XX1NUQVRVU19NT1ZFRF9PThAGMtMBChBDbGFpbUZpbGVTZXJ2aWNlEl0KD0V4cG9ydENsYWltRmlsZRIhLndhcmlmdS52MS5FeHBvcnRDbGFpbUZpbGVSZXF1ZXN0GiIud2FyaWZ1LnYxLkV4cG9ydENsYWltRmlsZVJlc3BvbnNlIgOQAgESYAoQUmVzb2x2ZUNsYWltRmlsZRIiLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVxdWVzdBojLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration]);
+  fileDesc("Chp3YXJpZnUvdjEvY2xhaW1fZmlsZS5wcm90bxIJd2FyaWZ1LnYxIqkBChZFeHBvcnRDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIQCghjb25zdW1lchgCIAEoCRIXCg9ldmVudF9pZF9wcmVmaXgYAyABKAkSKgoHYWdlX21pbhgEIAEoCzIZLmdvb2dsZS5wcm90b2J1Zi5EdXJhdGlvbhIUCgxhdHRlbXB0c19taW4YBSABKA0SEgoKcGFnZV90b2tlbhgGIAEoCSJQChdFeHBvcnRDbGFpbUZpbGVSZXNwb25zZRIMCgRkYXRhGAEgASgMEg4KBmNsYWltcxgCIAEoDRIXCg9uZXh0X3BhZ2VfdG9rZW4YAyABKAkizgEKF1Jlc29sdmVDbGFpbUZpbGVSZXF1ZXN0Eg4KBnRlbmFudBgBIAEoCRIMCgRkYXRhGAIgASgMEgwKBGxhc3QYAyABKAgSEgoKcGFnZV90b2tlbhgEIAEoCRIsCg5kZWZhdWx0X2FjdGlvbhgFIAEoDjIULndhcmlmdS52MS5Sb3dBY3Rpb24SDgoGcmVhc29uGAYgASgJEg8KB2RyeV9ydW4YByABKAgSEAoIZW5jb2RpbmcYCCABKAkSEgoKc2tpcF9zdGVwcxgJIAEoCCJ+ChhSZXNvbHZlQ2xhaW1GaWxlUmVzcG9uc2USJQoEcm93cxgBIAMoCzIXLndhcmlmdS52MS5DbGFpbUZpbGVSb3cSEAoIY29uc3VtZWQYAiABKA0SFwoPbmV4dF9wYWdlX3Rva2VuGAMgASgJEhAKCGVuY29kaW5nGAQgASgJIssBCgxDbGFpbUZpbGVSb3cSDAoEbGluZRgBIAEoDRIQCghjb25zdW1lchgCIAEoCRIQCghldmVudF9pZBgDIAEoCRIkCgZhY3Rpb24YBCABKA4yFC53YXJpZnUudjEuUm93QWN0aW9uEiQKBnN0YXR1cxgFIAEoDjIULndhcmlmdS52MS5Sb3dTdGF0dXMSDgoGZGV0YWlsGAYgASgJEg4KBnJlc3VsdBgHIAEoCRIMCgRzdGVwGAggASgJEg8KB3dhcm5pbmcYCSABKAkqbAoJUm93QWN0aW9uEhoKFlJPV19BQ1RJT05fVU5TUEVDSUZJRUQQABIWChJST1dfQUNUSU9OX1JFU09MVkUQARIUChBST1dfQUNUSU9OX1JFVFJZEAISFQoRUk9XX0FDVElPTl9SRUpFQ1QQAyq/AQoJUm93U3RhdHVzEhoKFlJPV19TVEFUVVNfVU5TUEVDSUZJRUQQABIWChJST1dfU1RBVFVTX0lOVkFMSUQQARIWChJST1dfU1RBVFVTX1NLSVBQRUQQAhIUChBST1dfU1RBVFVTX1JFQURZEAMSFgoSUk9XX1NUQVRVU19DSEFOR0VEEAQSHwobUk9XX1NUQVRVU19BTFJFQURZX1JFU09MVkVEEAUSFwoTUk9XX1NUQVRVU19NT1ZFRF9PThAGMtMBChBDbGFpbUZpbGVTZXJ2aWNlEl0KD0V4cG9ydENsYWltRmlsZRIhLndhcmlmdS52MS5FeHBvcnRDbGFpbUZpbGVSZXF1ZXN0GiIud2FyaWZ1LnYxLkV4cG9ydENsYWltRmlsZVJlc3BvbnNlIgOQAgESYAoQUmVzb2x2ZUNsYWltRmlsZRIiLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVxdWVzdBojLndhcmlmdS52MS5SZXNvbHZlQ2xhaW1GaWxlUmVzcG9uc2UiA5ACAkI1WjNnaXRodWIuY29tL3dhcmlmdS93YXJpZnUvYXBpL2dlbi93YXJpZnUvdjE7d2FyaWZ1djFiBnByb3RvMw", [file_google_protobuf_duration]);
 
 /**
  * @generated from message warifu.v1.ExportClaimFileRequest
@@ -159,6 +159,14 @@ export type ResolveClaimFileRequest = Message<"warifu.v1.ResolveClaimFileRequest
    * @generated from field: string encoding = 8;
    */
   encoding: string;
+
+  /**
+   * Confirms the rows that complete or reject a whole event while a step is open. Without it, they
+   * are invalid.
+   *
+   * @generated from field: bool skip_steps = 9;
+   */
+  skipSteps: boolean;
 };
 
 /**
@@ -256,6 +264,20 @@ export type ClaimFileRow = Message<"warifu.v1.ClaimFileRow"> & {
    * @generated from field: string result = 7;
    */
   result: string;
+
+  /**
+   * The step that the row resolves or retries. Empty if the action is about the whole event.
+   *
+   * @generated from field: string step = 8;
+   */
+  step: string;
+
+  /**
+   * What to know before the row is applied, such as that steps will never run. The wording may change.
+   *
+   * @generated from field: string warning = 9;
+   */
+  warning: string;
 };
 
 /**
@@ -279,14 +301,16 @@ export enum RowAction {
   UNSPECIFIED = 0,
 
   /**
-   * The effect happened. The claim is completed as SUCCEEDED.
+   * The effect happened. The claim is completed as SUCCEEDED. If the row names a step, only
+   * that step is resolved.
    *
    * @generated from enum value: ROW_ACTION_RESOLVE = 1;
    */
   RESOLVE = 1,
 
   /**
-   * The effect did not happen. The next claim is granted.
+   * The effect did not happen. The next claim is granted. If the row names a step, only that
+   * step is retried.
    *
    * @generated from enum value: ROW_ACTION_RETRY = 2;
    */

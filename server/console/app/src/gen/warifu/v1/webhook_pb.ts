@@ -30,7 +30,7 @@ export type Webhook = Message<"warifu.v1.Webhook"> & {
   url: string;
 
   /**
-   * Messages leave out the event ID, operation and reference, which may be personal data.
+   * Messages leave out the event ID, operation, reference and step names, which may be personal data.
    *
    * @generated from field: bool omit_event_ids = 2;
    */
