@@ -109,8 +109,8 @@ func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record
 		r := &marked[i]
 		tenants[r.Key.Tenant]++
 		if i < logLinesMax {
-			sm.cfg.Logger.WarnContext(ctx, "claim is in doubt: its lease expired and its outcome is unknown", "tenant", int64(r.Key.Tenant),
-				"consumer", r.Key.Consumer, "event", sm.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(doubtReason(r)))
+			sm.cfg.Logger.WarnContext(ctx, "claim is in doubt: its outcome is unknown", "tenant", int64(r.Key.Tenant),
+				"consumer", r.Key.Consumer, "event", sm.cfg.Hash(r.Key.EventID), "attempt", r.Attempt, "why", string(Reason(r)))
 		}
 	}
 	if more := len(marked) - logLinesMax; more > 0 {
@@ -125,5 +125,5 @@ func (sm *shardMonitor) observeMarked(ctx context.Context, marked []claim.Record
 }
 
 func shouldMark(r *claim.Record, now claim.Time) bool {
-	return r.Overdue(now) && (r.Policy.Hold || now >= r.LeaseUntil.Add(CapGrace))
+	return r.Overdue(now) && (r.Held() || now >= r.LeaseUntil.Add(CapGrace))
 }

@@ -50,7 +50,7 @@ const (
 	PeriodMax     = time.Minute
 	// CapGrace delays marking a claim as in doubt after the lease of its last allowed attempt
 	// expires. During the delay, the attempt can renew the lease by resending its claim. There is
-	// no delay under the HOLD policy.
+	// no delay under the HOLD policy, or while a step is open.
 	CapGrace = time.Minute
 	// waitMax limits the backoff after failed scans, which doubles from Period.
 	waitMax = 30 * time.Second

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -281,7 +282,7 @@ func TestWebhookMessageShowsEventIDAndDescriptionOnlyIfEnabled(t *testing.T) {
 		if shown {
 			want.EventID, want.Operation, want.Reference = secretEventID, "POST /pay", "key"
 		}
-		if e.Type != doubt.EventType || e.Data != want || strings.Contains(string(body), secretEventID) != shown {
+		if e.Type != doubt.EventType || !reflect.DeepEqual(e.Data, want) || strings.Contains(string(body), secretEventID) != shown {
 			t.Errorf("message = %s, want the data %+v", body, want)
 		}
 	}

@@ -29,6 +29,10 @@ const (
 	roundKinds
 )
 
+// halfDoneEvery replaces the full round's interval while events with finished steps wait for their expiry.
+// The store indexes them by their lease, which the other rounds have passed long before.
+const halfDoneEvery = time.Hour
+
 var schedules = [roundKinds]struct {
 	every   time.Duration // interval between round starts
 	overlap time.Duration // how far before round.Mark the searched period starts
@@ -48,12 +52,18 @@ type round struct {
 	// Began and Cursor describe the current round. Cursor is nil between rounds.
 	Began  claim.Time `json:"began_us,omitempty"`
 	Cursor []byte     `json:"cursor,omitempty"`
+	// HalfDone is set on the full round if, since it last began, any round has passed a record that is not due yet.
+	HalfDone bool `json:"half_done,omitempty"`
 }
 
 // due reports whether to start or continue a round. A round is also due if the clock has stepped
 // back.
 func (r *round) due(k roundKind, now claim.Time) bool {
-	return r.Cursor != nil || r.Mark == 0 || now < r.Mark || now >= r.Mark.Add(schedules[k].every)
+	every := schedules[k].every
+	if r.HalfDone {
+		every = halfDoneEvery
+	}
+	return r.Cursor != nil || r.Mark == 0 || now < r.Mark || now >= r.Mark.Add(every)
 }
 
 // after returns the earliest lease expiry that the round covers.

@@ -227,6 +227,12 @@ func (sm *shardMonitor) step(ctx context.Context, k roundKind) (claim.Time, erro
 	if err := sm.markAndNotify(ctx, due); err != nil {
 		return 0, err
 	}
+	if k == full && r.Cursor == nil {
+		r.HalfDone = false
+	}
+	if found.Looked > len(found.Records) {
+		sm.progress[full].HalfDone = true
+	}
 	r.advance(found.Cursor, covered)
 	return found.Now, nil
 }

@@ -15,22 +15,6 @@ import (
 // EventType is the type of the webhook message that is sent when a claim is marked as in doubt.
 const EventType = "claim.in_doubt"
 
-// Why is the reason that a claim is in doubt.
-type Why string
-
-// The reasons.
-const (
-	LeaseLost Why = "LEASE_LOST"    // the lease expired under HOLD
-	AtCap     Why = "ATTEMPTS_USED" // the lease expired on the last allowed attempt
-)
-
-func doubtReason(r *claim.Record) Why {
-	if r.Policy.Hold {
-		return LeaseLost
-	}
-	return AtCap
-}
-
 // Event is the body of a webhook message.
 type Event struct {
 	Type      string    `json:"type"`
@@ -38,9 +22,9 @@ type Event struct {
 	Data      Data      `json:"data"`
 }
 
-// Data identifies the claim. EventID, Operation and Reference may be personal data, so they are set
-// only with Config.EventIDs, or for a tenant's webhook that does not omit them. TenantID and
-// EventHash are only for the operator.
+// Data identifies the claim. EventID, Operation, Reference and the names of steps may be personal
+// data, so they are set only with Config.EventIDs, or for a tenant's webhook that does not omit them.
+// TenantID and EventHash are only for the operator.
 type Data struct {
 	Tenant    string `json:"tenant,omitempty"`
 	TenantID  string `json:"tenant_id,omitempty"`
@@ -55,18 +39,31 @@ type Data struct {
 	Attempt    uint32    `json:"attempt"`
 	LeaseUntil time.Time `json:"lease_until"`
 	Why        Why       `json:"why"`
+
+	OpenSteps     []string `json:"open_steps,omitempty"`
+	FinishedSteps []string `json:"finished_steps,omitempty"`
 }
 
 func newEvent(r *claim.Record, tenant string, eventIDs bool) *Event {
 	e := &Event{Type: EventType, Timestamp: r.EndedAt.Std(), Data: Data{
 		Tenant: tenant, Consumer: r.Key.Consumer, Fence: strconv.FormatInt(int64(r.Fence), 10), Attempt: r.Attempt,
-		LeaseUntil: r.LeaseUntil.Std(), Why: doubtReason(r),
+		LeaseUntil: r.LeaseUntil.Std(), Why: Reason(r),
 	}}
 	if eventIDs {
 		d := r.Description()
 		e.Data.EventID, e.Data.Operation, e.Data.Reference = r.Key.EventID, d.Operation, d.Reference
+		e.Data.OpenSteps, e.Data.FinishedSteps = r.OpenSteps(), finishedSteps(r)
 	}
 	return e
+}
+
+func finishedSteps(r *claim.Record) (names []string) {
+	for _, s := range claim.DecodeSteps(r.Steps) {
+		if s.Status == claim.StepFinished {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 func (e *Event) encode() []byte {
@@ -88,5 +85,8 @@ func (m *Monitor) message(r *claim.Record) webhook.Message {
 func messageID(r *claim.Record) string {
 	h := sha256.New()
 	_, _ = fmt.Fprintf(h, "warifu/doubt/%d/%q/%q/%d/%x", r.Key.Tenant, r.Key.Consumer, r.Key.EventID, r.Fence, r.AttemptID) // a hash never fails
+	if len(r.Steps) > 0 {                                                                                                   // a late result or an operator can end one doubt, and the expiry begin another for the same grant
+		_, _ = fmt.Fprintf(h, "/%d", r.EndedAt)
+	}
 	return "doubt_" + hex.EncodeToString(h.Sum(nil)[:16])
 }
