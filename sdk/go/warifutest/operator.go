@@ -3,6 +3,7 @@ package warifutest
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 
 	"connectrpc.com/connect/v2"
 
@@ -42,30 +43,45 @@ func (s *Server) Lookup(consumer, id string) warifu.Record {
 }
 
 // ResolveDone resolves an in-doubt event as completed, as an operator would. Duplicates then get
-// the given completion as the stored result.
+// the given completion as the stored result. It fails the test while a step is open: use [Server.ResolveStep].
 func (s *Server) ResolveDone(consumer, id string, done warifu.Completion) {
 	s.t.Helper()
 	outcome := cmp.Or(done.Outcome, warifu.Succeeded)
-	s.resolve(consumer, id, warifuv1.Resolution_RESOLUTION_COMPLETE, &warifuv1.Completion{
+	s.resolve(consumer, id, &warifuv1.ResolveClaimRequest{Resolution: warifuv1.Resolution_RESOLUTION_COMPLETE, Completion: &warifuv1.Completion{
 		Outcome: warifuv1.Outcome(outcome), Result: done.Body, ContentType: done.ContentType, Metadata: done.Metadata,
-	})
+	}})
 }
 
 // ResolveRetry resolves an in-doubt or in-progress event as not processed, as an
 // operator would. The next claim is granted.
 func (s *Server) ResolveRetry(consumer, id string) {
 	s.t.Helper()
-	s.resolve(consumer, id, warifuv1.Resolution_RESOLUTION_RETRY, nil)
+	s.resolve(consumer, id, &warifuv1.ResolveClaimRequest{Resolution: warifuv1.Resolution_RESOLUTION_RETRY})
 }
 
-func (s *Server) resolve(consumer, id string, r warifuv1.Resolution, done *warifuv1.Completion) {
+// ResolveStep says that a step's effect happened, as an operator would. The next attempt gets the
+// result, which is stored as JSON, and runs the remaining steps.
+func (s *Server) ResolveStep(consumer, id, step string, result any) {
+	s.t.Helper()
+	encoded, err := json.Marshal(result)
+	if err != nil {
+		s.t.Fatalf("warifutest: encode the result of step %s: %v", step, err)
+	}
+	s.resolve(consumer, id, &warifuv1.ResolveClaimRequest{Resolution: warifuv1.Resolution_RESOLUTION_RESOLVE_STEP, Step: step, StepResult: encoded})
+}
+
+// RetryStep says that an open step had no effect, as an operator would. The next attempt runs it again.
+func (s *Server) RetryStep(consumer, id, step string) {
+	s.t.Helper()
+	s.resolve(consumer, id, &warifuv1.ResolveClaimRequest{Resolution: warifuv1.Resolution_RESOLUTION_RETRY_STEP, Step: step})
+}
+
+func (s *Server) resolve(consumer, id string, m *warifuv1.ResolveClaimRequest) {
 	s.t.Helper()
 	seen := s.Lookup(consumer, id)
-	_, err := s.operator.admin.ResolveClaim(context.Background(), &warifuv1.ResolveClaimRequest{
-		Consumer: consumer, EventId: id, Resolution: r, Completion: done, Reason: "a test",
-		ExpectedFence: seen.Fence, ExpectedState: warifuv1.State(seen.State),
-	})
-	if err != nil {
+	m.Consumer, m.EventId, m.Reason = consumer, id, "a test"
+	m.ExpectedFence, m.ExpectedState = seen.Fence, warifuv1.State(seen.State)
+	if _, err := s.operator.admin.ResolveClaim(context.Background(), m); err != nil {
 		s.t.Fatalf("warifutest: resolve event %s of consumer %s in state %s: %v", id, consumer, seen.State, err)
 	}
 }
