@@ -45,9 +45,9 @@ func newClaimsGet(sys *system.System) *cobra.Command {
 	var out output.Flag
 	cmd := &cobra.Command{
 		Use: "get CONSUMER EVENT_ID", Short: "Show the claim for one event", Args: cobra.ExactArgs(2),
-		Long: `Shows the claim for one event, including its stored result. The result is omitted
-when a tenant is selected, as it must be with a platform admin key. The exit code is
-5 if there is no such claim.`,
+		Long: `Shows the claim for one event, including its steps and its stored result. Results are
+omitted when a tenant is selected, as it must be with a platform admin key. The exit
+code is 5 if there is no such claim.`,
 		Example: `  warifu claims get payments order-1042
   warifu claims get payments order-1042 --tenant shop -o json`,
 		ValidArgsFunction: remote.CompleteFirst(remote.CompleteConsumers),
@@ -115,6 +115,7 @@ func describeClaim(w io.Writer, r *warifuv1.ClaimRecord, withResult bool) {
 	output.Row(w, "lease until", output.Time(r.GetLeaseUntil()))
 	output.Row(w, "on lease loss", output.Enum(r.GetOnLeaseLoss(), "ON_LEASE_LOSS_"))
 	output.Row(w, "expires", output.Time(r.GetExpiresAt()))
+	printSteps(w, "", r)
 	stored := r.GetResult()
 	if stored == nil {
 		return
@@ -161,8 +162,9 @@ COMPLETED have an index. With the other filters, the server may have to read eve
 A slow list shows its progress on standard error. If you interrupt it, it prints a token
 for --resume-from.
 
-PROGRESS shows whether the attempt has failed, the event's crashes and its next run. The
-consumer loop's bookkeeping records are left out, unless --prefix is the whole ID of one.`,
+PROGRESS shows whether the attempt has failed, the event's steps, its crashes and its
+next run. The consumer loop's bookkeeping records are left out, unless --prefix is the
+whole ID of one.`,
 		Example: `  warifu claims list --state IN_DOUBT
   warifu claims list --consumer payments --prefix order- --age 36h
   warifu claims list --reference customer-key-4711`,

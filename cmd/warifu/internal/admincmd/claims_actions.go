@@ -36,9 +36,14 @@ that the work happened. Duplicates then receive the result that you pass here.`,
 
 With --unfinished, the claim may also be IN_PROGRESS or RELEASED. Use it for work that
 finished without a recorded completion, or to skip an event that keeps failing. It
-does not stop a handler that is running.`,
+does not stop a handler that is running.
+
+With --step, the command resolves only that step, or corrects its result if it has
+finished. The result must be JSON. The next delivery runs the remaining steps.
+Completing the whole event skips them, so it needs --skip-steps while a step is open.`,
 	example: `  warifu claims resolve payments order-1042 --reason "the provider shows the charge"
   warifu claims resolve payments order-1042 --result-file charge.json --content-type application/json
+  warifu claims resolve orders order-17 --step charge --result '"ch_81"' --reason "found the charge"
   warifu claims resolve orders order-17 --unfinished --reason "finished at shutdown"`,
 	exampleAll: `  warifu claims resolve-all payments --states IN_DOUBT --age 1d --dry-run
   warifu claims resolve-all payments --states IN_DOUBT --age 1d --reason "matched the provider's report"`,
@@ -53,8 +58,12 @@ granted. If the work already happened, it will happen twice.
 
 It also clears the event's crashes and its retry schedule, even if the claim is already
 RELEASED. A worker that holds the message notices that within about a minute. A parked
-message runs when it is next delivered. A dead-lettered message is not sent again.`,
+message runs when it is next delivered. A dead-lettered message is not sent again.
+
+Open steps run again, and finished ones do not.`,
+	longOne: ` With --step, only that open step is retried.`,
 	example: `  warifu claims retry payments order-1042 --reason "the provider has no such charge"
+  warifu claims retry orders order-17 --step charge --reason "no charge found"
   warifu claims retry orders order-17 --reason "fixed the crash"`,
 	exampleAll: `  warifu claims retry-all emails --states IN_DOUBT --dry-run
   warifu claims retry-all emails --states IN_DOUBT --reason "the mail server was down"
@@ -75,7 +84,7 @@ claim of the event is granted. If the work already happened, it will happen twic
 type completionFlags struct {
 	outcome, text, file, contentType string
 	metadata                         map[string]string
-	used                             bool
+	used, skipSteps                  bool
 }
 
 func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
@@ -87,6 +96,7 @@ func (f *completionFlags) bind(cmd *cobra.Command, verb claimVerb) {
 	cmd.Flags().StringVar(&f.file, "result-file", "", "`file` with the result to store, up to 512 KiB")
 	cmd.Flags().StringVar(&f.contentType, "content-type", "", "media type of the result, such as application/json")
 	cmd.Flags().StringToStringVar(&f.metadata, "metadata", nil, "`NAME=VALUE` pair to store with the result (repeatable)")
+	bindSkipSteps(cmd, &f.skipSteps)
 	cmd.MarkFlagsMutuallyExclusive("result", "result-file")
 	_ = cmd.RegisterFlagCompletionFunc("outcome", cobra.FixedCompletions([]string{"SUCCEEDED", "REJECTED"}, cobra.ShellCompDirectiveNoFileComp))
 }
@@ -116,6 +126,7 @@ type claimActionCommand struct {
 	result     completionFlags
 	fence      int64
 	unfinished bool
+	step       string
 	api        warifuv1connect.ClaimAdminServiceClient
 }
 
@@ -157,7 +168,11 @@ meantime, the command does not modify it and exits with code 7.`,
 	if verb.action == warifuv1.BulkAction_BULK_ACTION_COMPLETE {
 		cmd.Flags().BoolVar(&c.unfinished, "unfinished", false, "also accept a claim that is IN_PROGRESS or RELEASED")
 	}
+	c.bindStep(cmd)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := c.checkStepFlags(cmd); err != nil {
+			return err
+		}
 		result, err := c.prepare()
 		if err != nil {
 			return err
@@ -181,7 +196,11 @@ func (c *claimActionCommand) runOne(ctx context.Context, consumer, eventID strin
 	if err := c.checkResolvable(rec.GetState()); err != nil {
 		return exit.With(exit.Conflict, err)
 	}
+	if err := c.checkSteps(rec, result); err != nil {
+		return err
+	}
 	c.printConsequences(rec)
+	c.printStepConsequences(rec)
 	if c.change.DryRun {
 		output.Row(c.sys.Stderr, "dry run: nothing was changed")
 	} else {
@@ -219,7 +238,7 @@ func (c *claimActionCommand) printConsequences(rec *warifuv1.ClaimRecord) {
 func (c *claimActionCommand) checkResolvable(state warifuv1.State) error {
 	pending := state == warifuv1.State_STATE_IN_PROGRESS || state == warifuv1.State_STATE_RELEASED
 	switch {
-	case c.verb.action != warifuv1.BulkAction_BULK_ACTION_COMPLETE:
+	case c.verb.action != warifuv1.BulkAction_BULK_ACTION_COMPLETE, c.step != "":
 		return nil
 	case state == warifuv1.State_STATE_FORGOTTEN:
 		return errors.New("the claim was forgotten, so there is no attempt to complete; nothing was changed")
@@ -239,14 +258,14 @@ func (c *claimActionCommand) send(ctx context.Context, rec *warifuv1.ClaimRecord
 		})
 		return resp.GetRecord(), err
 	}
-	resolution := warifuv1.Resolution_RESOLUTION_RETRY
-	if result != nil {
-		resolution = warifuv1.Resolution_RESOLUTION_COMPLETE
+	req := &warifuv1.ResolveClaimRequest{
+		Tenant: tenant, Consumer: consumer, EventId: eventID, Resolution: c.resolution(rec), Completion: result,
+		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason, Unfinished: c.unfinished, SkipSteps: c.result.skipSteps,
 	}
-	resp, err := client.Call(ctx, &c.client, c.api.ResolveClaim, &warifuv1.ResolveClaimRequest{
-		Tenant: tenant, Consumer: consumer, EventId: eventID, Resolution: resolution, Completion: result,
-		ExpectedFence: rec.GetFence(), ExpectedState: rec.GetState(), Reason: reason, Unfinished: c.unfinished,
-	})
+	if c.step != "" {
+		req.Step, req.StepResult, req.Completion = c.step, result.GetResult(), nil
+	}
+	resp, err := client.Call(ctx, &c.client, c.api.ResolveClaim, req)
 	return resp.GetRecord(), err
 }
 

@@ -71,7 +71,7 @@ again to process the claims that still match.`,
 		if req.Completion, err = c.prepare(); err != nil {
 			return err
 		}
-		req.Tenant, req.Consumer, req.Reason = c.client.Tenant(), args[0], c.change.Reason
+		req.Tenant, req.Consumer, req.Reason, req.SkipSteps = c.client.Tenant(), args[0], c.change.Reason, c.result.skipSteps
 		return c.runBulk(cmd.Context(), req)
 	}
 	return cmd
@@ -111,9 +111,10 @@ func (sum *bulkCounts) stoppedBy(err error) error {
 
 // bulkRound holds the claims that one confirmation covers.
 type bulkRound struct {
-	pages   [][]*warifuv1.ClaimVersion // none under --dry-run
-	matched uint64
-	next    string // the page token of the next round, if there is one
+	pages    [][]*warifuv1.ClaimVersion // none under --dry-run
+	matched  uint64
+	halfDone uint64 // the matching claims whose remaining steps a completion skips
+	next     string // the page token of the next round, if there is one
 }
 
 // countRound reads the matching claims from a page token on. A dry run keeps no claims, so it counts all.
@@ -136,6 +137,7 @@ func (c *claimActionCommand) countRound(ctx context.Context, req *warifuv1.Resol
 			round.pages = append(round.pages, resp.GetClaims())
 		}
 		round.matched += uint64(resp.GetMatched())
+		round.halfDone += uint64(resp.GetHalfDone())
 		scanned += int64(resp.GetScanned())
 		work.Setf("counting: %s", client.SearchStatus(int64(round.matched), scanned)) //nolint:gosec // a count of claims
 		switch round.next = resp.GetNextPageToken(); {
@@ -150,6 +152,9 @@ func (c *claimActionCommand) countRound(ctx context.Context, req *warifuv1.Resol
 // applyRound asks for confirmation, changes the round's claims and adds them to sum.
 func (c *claimActionCommand) applyRound(ctx context.Context, req *warifuv1.ResolveClaimsRequest, round *bulkRound, sum *bulkCounts) error {
 	output.Row(c.sys.Stderr, fmt.Sprintf("%d claims of %s match", round.matched, output.Plain(req.GetConsumer())))
+	if round.halfDone > 0 {
+		output.Row(c.sys.Stderr, fmt.Sprintf("- half done: %d; their remaining steps will never run, but a retry would continue them", round.halfDone))
+	}
 	if round.next != "" {
 		output.Row(c.sys.Stderr, "- more may match; the command counts them after it has changed these")
 	}
@@ -165,6 +170,7 @@ func (c *claimActionCommand) applyRound(ctx context.Context, req *warifuv1.Resol
 		// A resend is safe, because each claim is named with its fencing token and state.
 		resp, err := client.CallPaced(ctx, &c.client, c.api.ResolveClaims, &warifuv1.ResolveClaimsRequest{
 			Tenant: req.GetTenant(), Consumer: req.GetConsumer(), Action: req.GetAction(), Completion: req.GetCompletion(), Reason: req.GetReason(), Claims: page,
+			SkipSteps: req.GetSkipSteps(),
 		})
 		if err != nil {
 			return err

@@ -26,8 +26,8 @@ func newClaimsExplain(sys *system.System) *cobra.Command {
 		Use: "explain EVENT_ID", Short: "Show what happened to an event", Args: cobra.ExactArgs(1),
 		Long: `Shows the history of an event for every consumer that has seen it: each attempt and
 how it ended, operator actions, duplicates and rejected deliveries. It also shows the
-event's crashes and its next run. Duplicates and rejections can take a few seconds to
-appear. The exit code is 5 if nothing is found.
+event's steps, its crashes and its next run. Duplicates and rejections can take a few
+seconds to appear. The exit code is 5 if nothing is found.
 
 The argument can also be the reference of an unfinished claim: the idempotency key of
 an HTTP request, or a webhook sender's event ID.`,
@@ -139,6 +139,9 @@ func printHistory(w io.Writer, h *warifuv1.EventHistory) {
 		output.Row(w, "  Note: the history is partial, because a server that keeps no history wrote the record.")
 	}
 	output.Row(w)
+	if printSteps(w, "  ", h.GetRecord()); len(h.GetRecord().GetSteps()) > 0 {
+		output.Row(w)
+	}
 	for _, entry := range h.GetEntries() {
 		headline, details := describeEntry(entry)
 		output.Row(w, "  "+output.Time(entry.GetTime()), headline)

@@ -23,6 +23,7 @@ type sampleRow struct {
 	Action   string `json:"action"`
 	Consumer string `json:"consumer"`
 	EventID  string `json:"eventId"`
+	Step     string `json:"step,omitempty"`
 	Result   string `json:"result"`
 }
 
@@ -41,7 +42,7 @@ func (s sampleRow) risk() int {
 // withSample adds a row if it is among the first of the highest risk.
 func withSample(samples []sampleRow, row *warifuv1.ClaimFileRow) []sampleRow {
 	action := strings.ToLower(output.Enum(row.GetAction(), "ROW_ACTION_"))
-	samples = append(samples, sampleRow{row.GetLine(), action, row.GetConsumer(), row.GetEventId(), row.GetResult()})
+	samples = append(samples, sampleRow{row.GetLine(), action, row.GetConsumer(), row.GetEventId(), row.GetStep(), row.GetResult()})
 	slices.SortStableFunc(samples, func(a, b sampleRow) int { return cmp.Compare(b.risk(), a.risk()) })
 	return samples[:min(len(samples), sampleRowsMax)]
 }
@@ -52,7 +53,11 @@ func (r *fileReport) printSamples(w io.Writer) {
 	}
 	output.Row(w, "sample rows, read as "+output.Plain(r.Encoding)+":")
 	for _, s := range r.Samples {
-		text := fmt.Sprintf("  line %d: %s %s of %s", s.Line, s.Action, output.Plain(s.EventID), output.Plain(s.Consumer))
+		action := s.Action
+		if s.Step != "" {
+			action += " step " + output.Plain(s.Step) + " of"
+		}
+		text := fmt.Sprintf("  line %d: %s %s of %s", s.Line, action, output.Plain(s.EventID), output.Plain(s.Consumer))
 		if s.Result != "" {
 			text += fmt.Sprintf(" with the result %.*q", sampleRunesMax, s.Result)
 		}

@@ -35,14 +35,15 @@ func progressText(r *warifuv1.ClaimRecord) string {
 	if n := r.GetProgress().GetCrashes(); n > 0 {
 		parts = append(parts, format.Plural(int64(n), "crash", "crashes"))
 	}
-	parts = append(parts, labelled("next run:", nextRun(r)))
+	parts = append(parts, labelled("next run:", nextRun(r)), stepsText(r))
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", ")
 }
 
 // nextRun returns "" unless a schedule holds the event back. No schedule applies to an event that is or will be in doubt.
 func nextRun(r *warifuv1.ClaimRecord) string {
+	held := r.GetOnLeaseLoss() == warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD || len(stepNames(r, stepOpen)) > 0
 	switch p := r.GetProgress(); {
-	case r.GetState() == warifuv1.State_STATE_IN_DOUBT, r.GetFailed() && r.GetOnLeaseLoss() == warifuv1.OnLeaseLoss_ON_LEASE_LOSS_HOLD:
+	case r.GetState() == warifuv1.State_STATE_IN_DOUBT, r.GetFailed() && held:
 		return ""
 	case p.GetGivenUp():
 		return "none (given up)"

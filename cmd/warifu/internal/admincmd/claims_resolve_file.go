@@ -30,10 +30,11 @@ const (
 
 type resolveFileCommand struct {
 	baseCommand
-	api      warifuv1connect.ClaimFileServiceClient
-	data     []byte
-	action   warifuv1.RowAction
-	encoding string
+	api       warifuv1connect.ClaimFileServiceClient
+	data      []byte
+	action    warifuv1.RowAction
+	encoding  string
+	skipSteps bool
 }
 
 func newClaimsResolveFile(sys *system.System) *cobra.Command {
@@ -47,6 +48,9 @@ func newClaimsResolveFile(sys *system.System) *cobra.Command {
   retry     the work did not happen; the event can run again
   reject    the work failed for good; the claim is completed as REJECTED
   skip      the claim stays in doubt, as it does if the cell is empty
+
+If a row names a step, resolve and retry apply only to that step, and its result must be
+JSON. A row that completes or rejects a whole event with an open step needs --skip-steps.
 
 The file must be UTF-8, or UTF-16 with a byte order mark, unless --encoding names
 another encoding.
@@ -69,6 +73,7 @@ were applied count as already resolved.`,
 	cmd.Flags().StringVar(&action, "default-action", "", "action for all rows whose action is empty: resolve, retry or reject")
 	_ = cmd.RegisterFlagCompletionFunc("default-action", cobra.FixedCompletions([]string{"resolve", "retry", "reject"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.Flags().StringVar(&c.encoding, "encoding", "", "`name` of the file's encoding if it is not UTF-8, such as shift_jis, windows-1251 or windows-1252")
+	bindSkipSteps(cmd, &c.skipSteps)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if err := c.prepare(args[0], action); err != nil {
 			return err
@@ -119,6 +124,7 @@ func (c *resolveFileCommand) run(ctx context.Context) error {
 		return err
 	}
 	preview.printSamples(c.sys.Stderr)
+	c.nameRows(preview.Warnings)
 	if preview.DryRun = c.change.DryRun; preview.DryRun || len(preview.Invalid) > 0 || preview.changes() == 0 {
 		return c.finish(preview)
 	}
@@ -141,7 +147,10 @@ func (c *resolveFileCommand) run(ctx context.Context) error {
 // send passes the file to the server in parts. On an error, it also returns the report so far.
 func (c *resolveFileCommand) send(ctx context.Context, dryRun bool) (*fileReport, error) {
 	report := &fileReport{MovedOn: []namedRow{}, Invalid: []namedRow{}, lines: map[[2]string]uint32{}}
-	req := &warifuv1.ResolveClaimFileRequest{Tenant: c.client.Tenant(), DefaultAction: c.action, Encoding: c.encoding, Reason: c.change.Reason, DryRun: dryRun}
+	req := &warifuv1.ResolveClaimFileRequest{
+		Tenant: c.client.Tenant(), DefaultAction: c.action, Encoding: c.encoding, Reason: c.change.Reason, DryRun: dryRun,
+		SkipSteps: c.skipSteps,
+	}
 	status, advice := "applying the file", "run the command again to apply the remaining rows"
 	if dryRun {
 		status, advice = "checking the file", "nothing has been changed; a shorter file takes less time"
@@ -225,6 +234,7 @@ type fileReport struct {
 	Skipped         int         `json:"skipped"`
 	MovedOn         []namedRow  `json:"movedOn"`
 	Invalid         []namedRow  `json:"invalid"`
+	Warnings        []namedRow  `json:"warnings,omitempty"`
 	DryRun          bool        `json:"dryRun"`
 	Encoding        string      `json:"encoding"`
 	Samples         []sampleRow `json:"samples,omitempty"` // only in a preview
@@ -251,6 +261,9 @@ func (r *fileReport) add(row *warifuv1.ClaimFileRow) {
 	}
 	if row.GetStatus() == warifuv1.RowStatus_ROW_STATUS_READY && !twice {
 		r.Samples = withSample(r.Samples, row)
+	}
+	if row.GetWarning() != "" && !twice {
+		r.Warnings = append(r.Warnings, namedRow{row.GetLine(), row.GetConsumer(), row.GetEventId(), row.GetWarning()})
 	}
 	switch status := row.GetStatus(); {
 	case isInvalidRow(row):

@@ -39,7 +39,7 @@ lists it in tenant_webhook_allow_hosts.`,
 		Example: `  warifu webhook set https://shop.example.com/warifu --secret-file webhook.secret --reason "page the team"`,
 	}
 	c.bindPut(sys, cmd)
-	cmd.Flags().BoolVar(&omit, "omit-event-ids", false, "leave event IDs and descriptions, which may be personal data, out of messages (default: as before)")
+	cmd.Flags().BoolVar(&omit, "omit-event-ids", false, "leave event IDs, descriptions and step names, which may be personal data, out of messages (default: as before)")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		found, err := c.read(cmd.Context())
 		if err != nil {
