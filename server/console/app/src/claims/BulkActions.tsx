@@ -11,6 +11,7 @@ import { outcomeName, stateLabel } from "../format/claim";
 import { type BulkActionName, statesFor } from "./bulk-requests";
 import { type Filter } from "./filter";
 import { canRetry } from "./progress";
+import { SkipSteps } from "./SkipSteps";
 import { type BulkRequest, type BulkState, describeProgress, useBulkAction } from "./useBulkAction";
 
 const labels: Readonly<Record<BulkActionName, string>> = { resolve: "Resolve all", retry: "Retry all", forget: "Forget all" };
@@ -86,6 +87,8 @@ function BulkDialog({ request, onClose }: BulkDialogProps): ReactNode {
   const { action } = request;
   const { state, start, stop } = useBulkAction(request);
   const [reason, setReason] = useState("");
+  const [skipSteps, setSkipSteps] = useState(false);
+  const halfDone = action === "resolve" && state.stage === "confirming" ? state.target.halfDone : 0;
   const running = state.stage === "running";
   const close = (): void => onClose(state.stage === "ended");
   return (
@@ -95,6 +98,9 @@ function BulkDialog({ request, onClose }: BulkDialogProps): ReactNode {
         {state.stage === "confirming" && state.target.count > 0 && (
           <>
             <Alert color={action === "forget" ? "red" : "yellow"}>{warnings[action]}</Alert>
+            {halfDone > 0 && (
+              <SkipSteps subject={`${formatCount(halfDone)} ${halfDone === 1 ? "is" : "are"}`} checked={skipSteps} onChange={setSkipSteps} />
+            )}
             <Textarea
               label="Reason"
               required
@@ -114,7 +120,7 @@ function BulkDialog({ request, onClose }: BulkDialogProps): ReactNode {
           {state.stage === "confirming" && (
             <Button
               color={action === "forget" ? "red" : "blue"}
-              disabled={reason.trim() === ""}
+              disabled={reason.trim() === "" || (halfDone > 0 && !skipSteps)}
               onClick={() => {
                 ignoreDoubleClick();
                 void start(state.target, reason);

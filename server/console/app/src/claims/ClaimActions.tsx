@@ -16,6 +16,8 @@ import { Outcome, State, type ClaimRecord } from "../gen/warifu/v1/claim_pb";
 import { stateLabel } from "../format/claim";
 import { splitInvisible } from "../format/invisible-characters";
 import { canRetry } from "./progress";
+import { SkipSteps } from "./SkipSteps";
+import { isHalfDone } from "./steps";
 import { useClaimsChanged } from "./useClaimsChanged";
 
 type ClaimAction = "complete" | "retry" | "forget";
@@ -110,6 +112,8 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
   const [reason, setReason] = useState("");
   const [typed, setTyped] = useState("");
   const [result, setResult] = useState<ResultInput>(noResult);
+  const [skipSteps, setSkipSteps] = useState(false);
+  const skips = action === "complete" && isHalfDone(record);
   // An event ID may contain characters that cannot be typed here, such as newlines. The dialog shows those as code
   // points, so accept that spelling as confirmation too.
   const displayedId = splitInvisible(record.eventId).map((p) => p.text);
@@ -126,7 +130,10 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
     };
     if (action === "forget") await admin.forgetClaim(request);
     else if (action === "retry") await admin.resolveClaim({ ...request, resolution: Resolution.RETRY });
-    else await admin.resolveClaim({ ...request, resolution: Resolution.COMPLETE, completion: await toCompletion(result) });
+    else {
+      const completion = await toCompletion(result);
+      await admin.resolveClaim({ ...request, resolution: Resolution.COMPLETE, completion, skipSteps });
+    }
     notifications.show({ message: confirmations[action] });
     done();
   };
@@ -148,6 +155,8 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
           {action === "retry" && record.progress !== undefined && (
             <Text size="sm">The event’s crashes and its retry schedule are cleared. A dead-lettered message is not replayed.</Text>
           )}
+          {action === "retry" && isHalfDone(record) && <Text size="sm">All but the finished steps run, including open ones.</Text>}
+          {skips && <SkipSteps subject="This event is" checked={skipSteps} onChange={setSkipSteps} />}
           {action === "complete" && <ResultForm value={result} onChange={setResult} />}
           <Textarea
             label="Reason"
@@ -177,7 +186,7 @@ function ActionDialog({ action, record, close, done }: ActionDialogProps): React
               type="submit"
               color={colors[action]}
               loading={busy}
-              disabled={reason.trim() === "" || !confirmed}
+              disabled={reason.trim() === "" || !confirmed || (skips && !skipSteps)}
               onClick={ignoreDoubleClick}
             >
               {labels[action].replace("…", "")}

@@ -18,6 +18,7 @@ import { CopyAs } from "./CopyAs";
 import { explain } from "./predict-decision";
 import { nextRun } from "./progress";
 import { ClaimResult } from "./ClaimResult";
+import { ClaimSteps } from "./ClaimSteps";
 
 export interface ClaimId {
   readonly consumer: string;
@@ -115,6 +116,7 @@ function Claim({ claimId, onChanged, children }: ClaimProps): ReactNode {
       </Group>
       <ClaimDescription record={record} />
       <NextDecision record={record} now={now} />
+      <ClaimSteps record={record} now={now} />
       <ClaimAssignee record={record} now={now} />
       <Group justify="space-between" fz="sm" mt="xs">
         <Title order={3} size="h5">

@@ -28,6 +28,7 @@ export function FileReport({ report, applied }: { readonly report: Report; reado
         rows={report.invalid}
       />
       <Rows color="yellow" title="These claims have changed since the export and are not touched" rows={report.movedOn} />
+      {!applied && <Rows color="yellow" title="Check these rows before you apply the file" rows={report.warnings} />}
       {!applied && report.retried > 0 && report.invalid.length === 0 && (
         <Alert color="yellow">A retried event runs again. If it already took effect, it will take effect twice.</Alert>
       )}

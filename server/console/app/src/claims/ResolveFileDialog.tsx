@@ -1,6 +1,6 @@
 import { createClient } from "@connectrpc/connect";
 import { useTransport } from "@connectrpc/connect-query";
-import { Button, Group, Input, Modal, NativeSelect, Progress, Stack, Text } from "@mantine/core";
+import { Button, Checkbox, Group, Input, Modal, NativeSelect, Progress, Stack, Text } from "@mantine/core";
 import { useMutation, type UseMutationResult } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { useAuth } from "../app/auth-context";
@@ -22,6 +22,7 @@ interface Choice {
   readonly file: File | undefined;
   readonly encoding: string;
   readonly defaultAction: RowAction;
+  readonly skipSteps: boolean;
 }
 
 type ChosenFile = Choice & { readonly file: File };
@@ -44,8 +45,8 @@ function useFileRequests(): FileRequests {
   const [share, setShare] = useState(0);
   const preview = useMutation({
     onMutate: () => setShare(0),
-    mutationFn: async ({ file, encoding, defaultAction }: ChosenFile) => {
-      const job = { tenant, data: await readFile(file), encoding, defaultAction, reason: "", dryRun: true };
+    mutationFn: async ({ file, encoding, defaultAction, skipSteps }: ChosenFile) => {
+      const job = { tenant, data: await readFile(file), encoding, defaultAction, skipSteps, reason: "", dryRun: true };
       return { job, report: await sendFile(files, job, setShare) };
     },
   });
@@ -60,7 +61,7 @@ function useFileRequests(): FileRequests {
 /** Previews an exported file with its action column filled in, and applies it. */
 export function ResolveFileDialog({ close }: { readonly close: () => void }): ReactNode {
   const { preview, apply, share } = useFileRequests();
-  const [choice, setChoice] = useState<Choice>({ file: undefined, encoding: "", defaultAction: RowAction.UNSPECIFIED });
+  const [choice, setChoice] = useState<Choice>({ file: undefined, encoding: "", defaultAction: RowAction.UNSPECIFIED, skipSteps: false });
   const choose = (next: Choice): void => {
     setChoice(next);
     apply.reset();
@@ -124,6 +125,13 @@ function Inputs({ choice, disabled, onChange }: InputsProps): ReactNode {
         onChange={({ currentTarget: { selectedIndex } }) =>
           onChange({ ...choice, defaultAction: defaultActions[selectedIndex]?.action ?? RowAction.UNSPECIFIED })
         }
+      />
+      <Checkbox
+        label="Skip the remaining steps"
+        description="Allows rows that complete or reject a whole event while one of its steps is open."
+        disabled={disabled}
+        checked={choice.skipSteps}
+        onChange={({ currentTarget: { checked } }) => onChange({ ...choice, skipSteps: checked })}
       />
     </>
   );

@@ -29,7 +29,9 @@ export function SampleRows({ report }: { readonly report: Report }): ReactNode {
         {report.samples.map((row) => (
           <Table.Tr key={row.line}>
             <Table.Td>{row.line}</Table.Td>
-            <Table.Td>{RowAction[row.action].toLowerCase()}</Table.Td>
+            <Table.Td>
+              <EscapedText text={RowAction[row.action].toLowerCase() + (row.step === "" ? "" : ` step ${row.step}`)} />
+            </Table.Td>
             <Table.Td>
               <EscapedText text={row.eventId} />
             </Table.Td>

@@ -3,14 +3,15 @@ import { oldServerMessage } from "../api/errors";
 import { BulkAction, type ClaimAdminService, type ClaimVersion } from "../gen/warifu/v1/admin_pb";
 import { type ClaimRecord, Outcome, State } from "../gen/warifu/v1/claim_pb";
 import { toRequest, type Filter } from "./filter";
+import { isHalfDone } from "./steps";
 
 export type BulkActionName = "resolve" | "retry" | "forget";
 
 const bulkActions = { resolve: BulkAction.COMPLETE, retry: BulkAction.RETRY, forget: BulkAction.FORGET } as const;
 
 /** Resolving in bulk stores a success without a result. */
-function completionFor(action: BulkActionName): { completion?: { outcome: Outcome } } {
-  return action === "resolve" ? { completion: { outcome: Outcome.SUCCEEDED } } : {};
+function completionFor(action: BulkActionName, skipSteps: boolean): { completion?: { outcome: Outcome }; skipSteps?: boolean } {
+  return action === "resolve" ? { completion: { outcome: Outcome.SUCCEEDED }, skipSteps } : {};
 }
 
 export interface Tally {
@@ -46,6 +47,8 @@ interface Batch {
 export interface Target {
   readonly batches: readonly Batch[];
   readonly count: number;
+  /** How many of the claims have steps that resolving would skip. The user must confirm that. */
+  readonly halfDone: number;
   /** The search stopped at the limit, so more claims may match. */
   readonly more: boolean;
 }
@@ -58,7 +61,7 @@ export function selectionTarget(selected: readonly ClaimRecord[]): Target {
       .map(({ eventId, fence, state }) => ({ eventId, fence, state }));
     for (let i = 0; i < claims.length; i += batchMax) batches.push({ consumer, claims: claims.slice(i, i + batchMax) });
   }
-  return { batches, count: selected.length, more: false };
+  return { batches, count: selected.length, halfDone: selected.filter(isHalfDone).length, more: false };
 }
 
 interface Search {
@@ -75,20 +78,22 @@ export async function findMatching(
   signal: AbortSignal,
   progress: (matched: number, scanned: number) => void,
 ): Promise<Target> {
-  const request = { tenant, ...toRequest(filter), states: [...states], action: bulkActions[action], ...completionFor(action) };
+  const completion = completionFor(action, true); // the count includes claims whose skipping is confirmed later
+  const request = { tenant, ...toRequest(filter), states: [...states], action: bulkActions[action], ...completion };
   const batches: Batch[] = [];
-  let [count, scanned, pageToken] = [0, 0, ""];
+  let [count, halfDone, scanned, pageToken] = [0, 0, 0, ""];
   do {
     const page = await admin.resolveClaims({ ...request, dryRun: true, pageToken }, { signal });
     // 0.2.0 ignores the list of claims, and would change all that match.
     if (page.claims.length < page.matched) throw new Error(oldServerMessage);
     if (page.claims.length > 0) batches.push({ consumer: filter.consumer, claims: page.claims });
     count += page.claims.length;
+    halfDone += page.halfDone;
     scanned += page.scanned;
     progress(count, scanned);
     pageToken = page.nextPageToken;
   } while (pageToken !== "" && count < targetMax);
-  return { batches, count, more: pageToken !== "" };
+  return { batches, count, halfDone, more: pageToken !== "" };
 }
 
 interface Job {
@@ -108,7 +113,7 @@ export async function applyToTarget(
   stop: AbortSignal,
   progress: (tally: Tally) => void,
 ): Promise<{ readonly tally: Tally; readonly error: unknown }> {
-  const request = { tenant, reason, action: bulkActions[action], ...completionFor(action) };
+  const request = { tenant, reason, action: bulkActions[action], ...completionFor(action, target.halfDone > 0) };
   let tally: Tally = { changed: 0, skipped: 0 };
   for (const { consumer, claims } of target.batches) {
     if (stop.aborted) break;

@@ -56,6 +56,7 @@ export interface Report {
   skipped: number;
   movedOn: NamedRow[];
   invalid: NamedRow[];
+  warnings: NamedRow[];
   encoding: string;
   /** Some of the rows that a dry run would apply. */
   samples: ClaimFileRow[];
@@ -89,6 +90,7 @@ function count(report: Report, row: ClaimFileRow, lines: Map<string, number>): v
   const first = lines.get(key);
   if (first === undefined) lines.set(key, row.line);
   if (row.status === RowStatus.READY && first === undefined) report.samples = withSample(report.samples, row);
+  if (row.warning !== "" && first === undefined) report.warnings.push({ ...row, detail: row.warning });
   if (row.status === RowStatus.INVALID) report.invalid.push(row);
   else if (first !== undefined) report.invalid.push({ ...row, detail: `line ${first} lists the same claim; delete one of the rows` });
   else if (row.status === RowStatus.MOVED_ON) report.movedOn.push(row);
@@ -101,6 +103,7 @@ export interface FileJob {
   readonly data: Uint8Array;
   readonly defaultAction: RowAction;
   readonly encoding: string;
+  readonly skipSteps: boolean;
   readonly reason: string;
   readonly dryRun: boolean;
 }
@@ -121,6 +124,7 @@ export async function sendFile(files: Files, job: FileJob, progress: (share: num
     skipped: 0,
     movedOn: [],
     invalid: [],
+    warnings: [],
     encoding: "",
     samples: [],
   };

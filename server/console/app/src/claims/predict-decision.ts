@@ -2,6 +2,9 @@ import { OnLeaseLoss, Outcome, ResultOmitted, State, type ClaimRecord } from "..
 import { omittedLabel } from "../format/claim";
 import { toMillis, formatDuration, formatMillis } from "../format/time";
 import { plural } from "../format/numbers-and-bytes";
+import { splitInvisible } from "../format/invisible-characters";
+import { isHeld } from "./progress";
+import { finishedSteps, openSteps } from "./steps";
 
 /** The decision that the next claim of an event would get, and why. */
 interface Explanation {
@@ -23,7 +26,7 @@ export function explain(r: ClaimRecord, now: number): Explanation {
     case State.IN_DOUBT:
       return inDoubt(r);
     case State.RELEASED:
-      return grantedUnlessDeferred(r, ["The claim was released without being completed. The next attempt gets a higher fencing token."]);
+      return regranted(r, now, ["The claim was released without being completed. The next attempt gets a higher fencing token."]);
     case State.FORGOTTEN:
       return granted("The digests and result were forgotten. The next attempt gets a higher fencing token.");
     case State.ABSENT:
@@ -57,6 +60,30 @@ function grantedUnlessDeferred(r: ClaimRecord, why: readonly string[]): Explanat
   };
 }
 
+const halfDoneAdvice = [
+  "Check the downstream system for the effect of the first step that has not finished.",
+  "If it did not happen or may repeat, allow a retry and deliver the event again. Otherwise run 'warifu claims resolve --step'.",
+];
+
+/** An event with finished steps goes into doubt in place of its expiry. */
+function regranted(r: ClaimRecord, now: number, why: readonly string[]): Explanation {
+  if (finishedSteps(r).length === 0) return grantedUnlessDeferred(r, why);
+  if (r.expiresAt === undefined || now < toMillis(r.expiresAt)) return grantedUnlessDeferred(r, [...why, "It skips the finished steps."]);
+  return { decision: "IN_DOUBT", sentences: ["The event has reached its expiry half done."], advice: halfDoneAdvice };
+}
+
+function stepsInDoubt(open: readonly string[]): Explanation {
+  const names = open.map((name) => `“${splitInvisible(name).map((part) => part.text).join("")}”`).join(", ");
+  return {
+    decision: "IN_DOUBT",
+    sentences: [`${open.length === 1 ? "Step" : "Steps"} ${names} may or may not have taken effect.`],
+    advice: [
+      "Check the downstream system to see whether the step took effect.",
+      "If it did, resolve the step with its result. If not, retry the step. The next delivery then runs the remaining steps.",
+    ],
+  };
+}
+
 function digests(r: ClaimRecord): string {
   return r.digestSchemes.length === 0
     ? "The claim has no digest, so different content is not detected."
@@ -79,12 +106,17 @@ const resolveAdvice = [
   "If it did, mark the claim as completed, with the result that duplicates should get. If not, allow a retry.",
 ];
 
-function inProgress(r: ClaimRecord, now: number): Explanation {
-  const remainingMs = r.leaseUntil === undefined ? 0 : toMillis(r.leaseUntil) - now;
-  const holds = r.onLeaseLoss === OnLeaseLoss.HOLD;
-  const policy = holds
+function leasePolicy(r: ClaimRecord): string {
+  if (openSteps(r).length > 0) return "While a step is open, an expired lease leaves the claim in doubt.";
+  return r.onLeaseLoss === OnLeaseLoss.HOLD
     ? "Under the HOLD policy, an expired lease leaves the claim in doubt until an operator resolves it."
     : "Under the REGRANT policy, the next claim takes over an expired lease with a higher fencing token.";
+}
+
+function inProgress(r: ClaimRecord, now: number): Explanation {
+  const remainingMs = r.leaseUntil === undefined ? 0 : toMillis(r.leaseUntil) - now;
+  const holds = isHeld(r);
+  const policy = leasePolicy(r);
   if (remainingMs > 0) {
     const lease = r.failed
       ? `Attempt ${r.attempt} has failed. Its lease is left to expire in ${formatMillis(remainingMs)}.`
@@ -94,11 +126,17 @@ function inProgress(r: ClaimRecord, now: number): Explanation {
   const expired = r.failed
     ? `Attempt ${r.attempt} has failed, and its lease expired ${formatMillis(-remainingMs)} ago.`
     : `The lease of attempt ${r.attempt} expired ${formatMillis(-remainingMs)} ago without an outcome.`;
-  if (holds) return { decision: "IN_DOUBT", sentences: [expired, policy], advice: resolveAdvice };
-  return grantedUnlessDeferred(r, [expired, policy]);
+  if (holds) return { decision: "IN_DOUBT", sentences: [expired, policy], advice: inDoubt(r).advice };
+  return regranted(r, now, [expired, policy]);
 }
 
 function inDoubt(r: ClaimRecord): Explanation {
+  if (openSteps(r).length > 0) return stepsInDoubt(openSteps(r));
+  if (finishedSteps(r).length > 0) {
+    // The record does not show whether its lease, its attempts or its expiry is the cause. The history's summary does.
+    const sentences = ["The event is half done, and blocked until an operator decides. Completing it skips the remaining steps."];
+    return { decision: "IN_DOUBT", sentences, advice: halfDoneAdvice };
+  }
   const why =
     r.onLeaseLoss === OnLeaseLoss.HOLD
       ? `Attempt ${r.attempt} may or may not have taken effect. The HOLD policy blocks the event until an operator resolves it.`

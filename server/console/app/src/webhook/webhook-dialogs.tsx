@@ -52,7 +52,7 @@ export function EditWebhook({ webhook, close }: DialogProps<Webhook | undefined>
         onChange={(event) => setUrl(event.currentTarget.value)}
       />
       <Checkbox
-        label="Leave event IDs and descriptions out of messages"
+        label="Leave event IDs, descriptions and step names out of messages"
         checked={omitEventIds}
         onChange={(event) => setOmit(event.currentTarget.checked)}
       />

@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import { type AddressInfo } from "node:net";
 import { type Page } from "playwright-core";
 import { beforeAll, expect, test } from "vitest";
-import { Decision, OnLeaseLoss, State } from "../../src/gen/warifu/v1/claim_pb";
+import { Decision, OnLeaseLoss, State, StepStatus } from "../../src/gen/warifu/v1/claim_pb";
 import { startTestbed, Visitor, type Testbed } from "./testbed";
 
 let testbed: Testbed;
@@ -36,6 +36,28 @@ async function submit(page: Page, button: string): Promise<void> {
 function upload(page: Page, text: string): Promise<void> {
   return page.getByLabel("CSV file").setInputFiles({ name: "decided.csv", mimeType: "text/csv", buffer: Buffer.from(text) });
 }
+
+test("an open step is resolved, and the next grant gets its result", async () => {
+  const { claims } = testbed.api();
+  const event = { consumer: "checkout", eventId: "order-17" };
+  const { grant } = await claims.claim({ ...event, attemptId: crypto.randomUUID() });
+  const owner = { ...event, attemptId: grant?.attemptId ?? "", fence: grant?.fence ?? 0n };
+  await claims.save({ items: [{ ...owner, steps: [{ name: "charge", status: StepStatus.STARTED, number: 1 }] }] });
+  await claims.release(owner);
+
+  const visitor = await Visitor.at(testbed);
+  const { page } = visitor;
+  await visitor.signIn(testbed.server.apiKey, "in-doubt?consumer=checkout");
+  await page.getByText("order-17").first().click();
+  await page.getByRole("button", { name: "Resolve step…" }).waitFor();
+  await visitor.screenshot("open-step");
+  await page.getByRole("button", { name: "Resolve step…" }).click();
+  await page.getByRole("dialog").last().getByRole("textbox", { name: "Result" }).fill('"ch_81"');
+  await submit(page, "Resolve step");
+  await page.getByRole("table", { name: "Steps" }).getByText("Operator").waitFor();
+  const next = await claims.claim({ ...event, attemptId: crypto.randomUUID() });
+  expect(next.steps.map((s) => new TextDecoder().decode(s.result))).toEqual(['"ch_81"']);
+});
 
 test("claims in doubt are exported, and resolved from the file", async () => {
   await putInDoubt("file", 1000);

@@ -1,1 +1,0 @@
-import{In as e,s as t,tn as n,tr as r}from"./index-BRjWs4UP.js";r();var i=e(),a={[t.ACTIVE]:[`Active`,`green`],[t.SUSPENDED]:[`Suspended`,`yellow`],[t.DELETING]:[`Deleting`,`red`],[t.DELETED]:[`Deleted`,`gray`]};function o({state:e}){let[t,r]=a[e]??[`Unknown`,`gray`];return i.jsx(n,{variant:`light`,color:r,children:t})}export{o as t};

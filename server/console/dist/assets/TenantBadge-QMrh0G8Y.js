@@ -1,0 +1,1 @@
+import{Rn as e,er as t,s as n,tn as r}from"./index-U5vOaID-.js";t();var i=e(),a={[n.ACTIVE]:[`Active`,`green`],[n.SUSPENDED]:[`Suspended`,`yellow`],[n.DELETING]:[`Deleting`,`red`],[n.DELETED]:[`Deleted`,`gray`]};function o({state:e}){let[t,n]=a[e]??[`Unknown`,`gray`];return i.jsx(r,{variant:`light`,color:n,children:t})}export{o as t};

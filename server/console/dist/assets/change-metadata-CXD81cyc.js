@@ -1,0 +1,1 @@
+import{er as e,sr as t}from"./index-U5vOaID-.js";var n=t(e(),1);function r(e,t,n,r=!1){return{reason:e,expectedVersion:t,changeId:n,dryRun:r}}function i(){let[e]=n.useState(()=>new Map);return t=>{let n=JSON.stringify(t),r=e.get(n)??crypto.randomUUID();return e.set(n,r),r}}export{i as n,r as t};

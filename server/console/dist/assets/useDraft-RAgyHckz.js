@@ -1,1 +1,0 @@
-import{cr as e,tr as t}from"./index-BRjWs4UP.js";var n=e(t(),1);function r(e){let[t,r]=n.useState({applied:e,typed:e});return t.applied!==e&&r({applied:e,typed:e}),[t.typed,t=>r({applied:e,typed:t})]}export{r as t};

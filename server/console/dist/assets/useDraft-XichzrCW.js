@@ -1,0 +1,1 @@
+import{er as e,sr as t}from"./index-U5vOaID-.js";var n=t(e(),1);function r(e){let[t,r]=n.useState({applied:e,typed:e});return t.applied!==e&&r({applied:e,typed:e}),[t.typed,t=>r({applied:e,typed:t})]}export{r as t};
