@@ -97,7 +97,7 @@ type outcomeTrap struct {
 
 func newOutcomeTraps() map[outcomeTrap]chan *host {
 	traps := map[outcomeTrap]chan *host{}
-	for _, trap := range []outcomeTrap{{succeeded, false}, {succeeded, true}, {failed, false}, {failed, true}} {
+	for _, trap := range []outcomeTrap{{succeeded, false}, {succeeded, true}, {failed, false}, {failed, true}, {stepEnded, false}, {stepEnded, true}} {
 		traps[trap] = make(chan *host)
 	}
 	return traps

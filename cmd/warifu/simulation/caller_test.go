@@ -100,6 +100,9 @@ func (c *caller) try() (warifu.Result, error) {
 	limit := time.AfterFunc(pick(c.event.random, c.event.between(time.Millisecond, 5*time.Second), time.Minute), cancel)
 	defer limit.Stop()
 	opts := []warifu.ClaimOption{warifu.WithWait(c.service.wait)}
+	if len(c.event.steps) > 0 {
+		opts = append(opts, c.stepLookups()...)
+	}
 	if c.event.style.ownID {
 		opts = append(opts, warifu.WithAttemptID(c.attempt))
 	}

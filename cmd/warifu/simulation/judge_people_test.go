@@ -73,7 +73,11 @@ func (l *ledger) explainDoubt(h *history, d doubt) (string, intervention) {
 		return "no grant was traced for a claim in doubt", needless
 	}
 	grant := &h.records[i]
-	if r := h.runOf(grant); r != nil && r.to < min(l.exit(grant.holder), d.at) && r.outcomeUnknown() {
+	if len(h.steps) > 0 {
+		if cause := l.explainStepDoubt(h, grant, d); cause != "" {
+			return cause, justified
+		}
+	} else if r := h.runOf(grant); r != nil && r.to < min(l.exit(grant.holder), d.at) && r.outcomeUnknown() {
 		return "a handler ended with an unknown outcome", justified
 	}
 	cause, n := l.explainSilence(h, grant, d.at)
@@ -152,10 +156,11 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 }
 
 // failuresBefore counts the runs that failed or timed out, and returns the time from the first to the latest.
+// A run that leaves a step open does not count.
 func (h *history) failuresBefore(at time.Duration) (n int, during time.Duration) {
 	failures := span{never, 0}
 	for _, r := range h.runs {
-		if (r.outcome == failed || r.timedOut) && r.from <= at {
+		if (r.outcome == failed || r.timedOut) && r.from <= at && !r.leftStepOpen() {
 			n++
 			failures = span{min(failures.from, r.from), max(failures.to, min(r.to, at))}
 		}

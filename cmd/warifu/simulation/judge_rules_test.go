@@ -58,7 +58,7 @@ func TestJudgeReportsOnlyViolationsThatNoFaultExcuses(t *testing.T) {
 	}
 	// The operator finds the first run's grant in doubt at 300 s.
 	inDoubt := func(_ *ledger, h *history) {
-		h.records, h.doubts = []recordState{{at: 100 * s, fence: 1, holder: h.runs[0].process}}, []doubt{{300 * s, 1}}
+		h.records, h.doubts = []recordState{{at: 100 * s, fence: 1, holder: h.runs[0].process}}, []doubt{{at: 300 * s, fence: 1}}
 		h.runs = h.runs[:1]
 	}
 	// The first run belongs to another grant, so the grant in doubt was never used.

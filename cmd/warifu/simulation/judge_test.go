@@ -63,12 +63,16 @@ func (l *ledger) judge() verdict {
 	defer l.mu.Unlock()
 	v := verdict{counts: counts{"events": len(l.histories), "faults": len(l.faults)}}
 	for _, h := range l.histories {
-		l.judgeRepeats(&v, h)
+		if len(h.steps) > 0 {
+			l.judgeSteps(&v, h)
+		} else {
+			l.judgeRepeats(&v, h)
+			l.judgeProgress(&v, h)
+		}
 		l.judgeEnd(&v, h)
 		l.judgeProtection(&v, h)
 		l.judgePeople(&v, h)
 		l.judgeReports(&v, h)
-		l.judgeProgress(&v, h)
 		judgeFences(&v, h)
 		judgeIsolation(&v, h)
 		for _, k := range h.lookups {

@@ -34,6 +34,7 @@ func (l *ledger) stored(rec *claim.Record) {
 		return
 	}
 	l.withKey(recordKey{rec.Key.Consumer, rec.Key.EventID}, func(h *history) {
+		l.storedSteps(h, rec)
 		fence, p := int64(rec.Fence), claim.DecodeProgress(rec.Progress)
 		if end := rec.LeaseUntil.Std(); end.After(h.leaseEnds[fence]) {
 			h.leaseEnds[fence], h.leaseExpiries[fence] = end, l.now()+end.Sub(l.trueTime())

@@ -72,6 +72,7 @@ type policySpan struct {
 // history is what happened to one event.
 type history struct {
 	*event
+	stepHistory
 	created            time.Time
 	unsettled          int // messages in the broker, and clients that still retry
 	runs               []*run
@@ -127,6 +128,7 @@ type run struct {
 type doubt struct {
 	at    time.Duration
 	fence int64
+	age   time.Duration // of an event with steps, in true time
 }
 
 type deadLetter struct {

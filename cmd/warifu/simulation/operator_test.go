@@ -174,18 +174,27 @@ func (o *operator) checkClock(ctx context.Context) {
 // races with the workers for a fifth of the events. For the others it waits until it is needed, so
 // that its help hides no stall.
 func (o *operator) resolve(ctx context.Context, c *warifuv1.ClaimRecord, seenAt time.Duration) {
-	key, d := recordKey{c.GetConsumer(), c.GetEventId()}, doubt{seenAt, c.GetFence()}
-	if races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0; !races && !o.sim.ledger.needsPerson(key, d) {
+	key, d := recordKey{c.GetConsumer(), c.GetEventId()}, doubt{at: seenAt, fence: c.GetFence()}
+	races := crc32.ChecksumIEEE([]byte(key.eventID))%5 == 0
+	if h := o.sim.ledger.withSteps(key); h != nil {
+		o.resolveSteps(ctx, h, c, races)
 		return
 	}
-	req := &warifuv1.ResolveClaimRequest{
-		Tenant: tenantName, Consumer: c.GetConsumer(), EventId: c.GetEventId(), ExpectedFence: c.GetFence(), ExpectedState: c.GetState(),
-		Resolution: warifuv1.Resolution_RESOLUTION_RETRY, Reason: reason,
+	if !races && !o.sim.ledger.needsPerson(key, d) {
+		return
 	}
+	req := retryRequest(c)
 	retry := !o.sim.ledger.hasEffect(key) || o.chance(0.1)
 	if !retry {
 		req.Resolution, req.Completion = warifuv1.Resolution_RESOLUTION_COMPLETE, &warifuv1.Completion{Outcome: warifuv1.Outcome_OUTCOME_SUCCEEDED}
 	}
 	o.sim.ledger.resolving(key, d, retry)
 	_, _ = o.claims.ResolveClaim(ctx, req)
+}
+
+func retryRequest(c *warifuv1.ClaimRecord) *warifuv1.ResolveClaimRequest {
+	return &warifuv1.ResolveClaimRequest{
+		Tenant: tenantName, Consumer: c.GetConsumer(), EventId: c.GetEventId(), ExpectedFence: c.GetFence(), ExpectedState: c.GetState(),
+		Resolution: warifuv1.Resolution_RESOLUTION_RETRY, Reason: reason,
+	}
 }

@@ -60,6 +60,7 @@ type service struct {
 	handlerTimeout   time.Duration
 	retryPeriod      time.Duration
 	recovers         bool // after an expired lease, workers look up whether the effect happened
+	looksUpSteps     bool // they do so for an open step
 }
 
 func (s *service) retention() time.Duration { return 2 * s.window }
@@ -85,6 +86,9 @@ type event struct {
 	style      callStyle // set if the entry is viaCaller
 	prompt     bool      // nothing may delay it
 	trapped    atomic.Bool
+
+	steps      []*step // if set, they replace the work and the failure
+	concurrent bool    // the first two steps
 }
 
 type failure string
@@ -95,6 +99,7 @@ const (
 	panicsAfterEffect failure = "panics after its effect"
 	killsAfterEffect  failure = "kills the process after its effect"
 	hangs             failure = "hangs before its effect"
+	timesOut          failure = "fails without an effect, but cannot tell"
 )
 
 type plannedFault struct {
@@ -133,6 +138,7 @@ func newPlan(seed uint64) *plan {
 	}
 	p.addDuplicatedBadMessages()
 	p.addAimedFaults(newRandom(^seed))
+	p.addSteps(newRandom(seed^1<<63), stepEvents, stepFaults)
 	return p
 }
 

@@ -57,7 +57,7 @@ func (p *process) hasLookup() bool {
 func (h *history) recoverable() bool { return h.service.recovers && h.parksWithoutLookup < 10 }
 
 func (p *process) claimOptions() []warifu.ClaimOption {
-	opts := []warifu.ClaimOption{warifu.WithWait(p.service.wait)}
+	opts := append(p.stepLookups(), warifu.WithWait(p.service.wait))
 	if p.hasLookup() {
 		opts = append(opts, consumer.WithRecovery(recoveryDelay, p.lookUp))
 	}

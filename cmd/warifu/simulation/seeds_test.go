@@ -22,7 +22,8 @@ func TestFixedSeedsCoverEveryFault(t *testing.T) {
 			entries[s.entry] = true
 		}
 	}
-	if len(kinds) != len(faultKinds)+len(aimedKinds) || len(entries) != 4 || len(embedded) != 2 || len(https) != 2 {
-		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), len(faultKinds)+len(aimedKinds), entries, embedded, https)
+	all := len(faultKinds) + len(aimedKinds) + len(stepFaultKinds)
+	if len(kinds) != all || len(entries) != 4 || len(embedded) != 2 || len(https) != 2 {
+		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), all, entries, embedded, https)
 	}
 }

@@ -76,6 +76,9 @@ func (l *ledger) timeline(e *event) string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of %s: work %s, cancelable %t, large %t, slow reader %t, key %q, %d times %q\n", e.name, e.service.name, e.work, e.cancelable, e.large, e.slowReader, e.key, e.failures, e.failure)
+	if len(e.steps) > 0 {
+		fmt.Fprintf(&b, "its steps are %v, concurrent %t\n", e.steps, e.concurrent)
+	}
 	if e.service.entry == viaCaller {
 		fmt.Fprintf(&b, "its callers use %s\n", e.style)
 	}

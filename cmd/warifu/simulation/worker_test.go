@@ -116,6 +116,12 @@ func (p *process) handle(ctx context.Context, e *event, fence int64, attempt str
 	ctx, kill := context.WithCancel(ctx)
 	defer kill()
 	defer context.AfterFunc(p.life, kill)() // the loop of a killed process would let the handler drain
+	if len(e.steps) > 0 {
+		result = failed // after a panic
+		err = stepHandler{p, r, func(d time.Duration) bool { return sleep(ctx, d) && p.awake() }}.runSteps(given)
+		result = stepOutcome(err)
+		return !warifu.IsRetryable(err), err
+	}
 	fails := earlier < e.failures
 	if !sleep(ctx, e.work/2) || !p.awake() {
 		return false, context.Canceled
