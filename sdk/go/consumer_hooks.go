@@ -49,14 +49,6 @@ func (clientHooks) Save(c *Client, ctx context.Context, g *Grant, f progress.Fai
 	return err
 }
 
-// UnconfirmedSteps returns the reports that a grant's steps have not been able to save.
-func (clientHooks) UnconfirmedSteps(c *Client, g *Grant) []progress.Step {
-	if p := c.stepSaves.find(&Event{Consumer: g.Consumer, ID: g.EventID}); p != nil && p.grant.Fence == g.Fence {
-		return p.steps.pending()
-	}
-	return nil
-}
-
 // FinishLate reports the outcome of a handler that outlived its Do call. Like Do, it resends what
 // the server does not acknowledge. It returns an error if an effect stays unrecorded.
 //
@@ -65,9 +57,11 @@ func (clientHooks) FinishLate(c *Client, ctx context.Context, g *Grant, done Com
 	kinds, _ := rejectionsIfAny(opts) // Do has validated them
 	done, err = handlerResult(done, kinds.reject(err))
 	_, noEffect := marks.Find[*marks.RetryableError](err)
-	if run := stepRunOf(ctx); run != nil && run.summary().unknown {
-		noEffect = false
+	var steps stepsSummary
+	if run := stepRunOf(ctx); run != nil {
+		steps = run.summary()
 	}
+	noEffect = noEffect && !steps.unknown
 	if err != nil && (!noEffect || g.Unprotected) {
 		return nil
 	}
@@ -83,7 +77,7 @@ func (clientHooks) FinishLate(c *Client, ctx context.Context, g *Grant, done Com
 	}
 	defer c.gate.exit()
 	if noEffect {
-		_ = c.releaseUnused(ctx, g, newClaimSettings(opts).generatedID) // it logs and resends a failed release
+		_ = c.releaseAfter(ctx, g, steps.saver, newClaimSettings(opts).generatedID) // it logs and resends a failed release
 		return nil
 	}
 	if g.Unprotected { // Do has journaled the run as one that may have happened

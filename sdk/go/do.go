@@ -150,11 +150,14 @@ func (c *Client) runGranted(ctx context.Context, e *Event, granted *Claim, s *cl
 	}
 	renewer.stop()
 	steps := run.summary()
+	if s.gate != nil && steps.saver != nil {
+		s.gate.Unconfirmed = steps.saver.pending()
+	}
 	if _, ok := marks.Find[*marks.RetryableError](err); ok && !steps.unknown {
 		if s.gate != nil { // the loop's save releases the grant, in one write with the schedule
 			return Result{}, scopeError(err, true)
 		}
-		return Result{}, scopeError(errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)
+		return Result{}, scopeError(errors.Join(err, c.releaseAfter(ctx, g, steps.saver, s.generatedID)), true)
 	}
 	if lost := renewer.lost(); lost != nil {
 		err = fmt.Errorf("%w (%w)", err, lost)

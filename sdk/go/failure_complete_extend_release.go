@@ -87,7 +87,9 @@ func (c *Client) save(ctx context.Context, g *Grant, f *progress.Failure) *Error
 		err = c.saveSteps(ctx, g, f.Steps...)
 	}
 	if conclusive(err) {
-		err = c.requests.save(ctx, g, f)
+		report := *f
+		report.Release = f.Release && err == nil // the next grant would run a refused step again
+		err = c.requests.save(ctx, g, &report)
 	}
 	if f.Release {
 		c.noteRelease(g, err)
@@ -114,14 +116,29 @@ const releaseTimeout = 5 * time.Second
 // client generated the attempt ID. A caller that chose the ID may claim with it again, and a late
 // release could then give up a grant that is in use.
 func (c *Client) releaseUnused(ctx context.Context, g *Grant, generatedID bool) error {
+	return c.releaseAfter(ctx, g, nil, generatedID)
+}
+
+// releaseAfter is releaseUnused for a run whose only effects are its steps. steps may be nil.
+func (c *Client) releaseAfter(ctx context.Context, g *Grant, steps *stepSaver, generatedID bool) error {
 	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, releaseTimeout)
 	defer cancel()
-	err := c.release(ctx, g)
+	err := c.releaseSaved(ctx, g, steps)
 	if err != nil {
 		c.log.WarnContext(ctx, "warifu: failed to release a grant", "consumer", g.Consumer, "fence", g.Fence, "error", err)
 	}
 	if generatedID && !conclusive(err) {
-		c.releases.enqueue(&pendingCompletion{grant: *g})
+		c.releases.enqueue(&pendingCompletion{grant: *g, steps: steps})
 	}
 	return err.orNil()
+}
+
+// releaseSaved releases a grant only once the record has its steps. Their own resender may have dropped them.
+func (c *Client) releaseSaved(ctx context.Context, g *Grant, steps *stepSaver) *Error {
+	if steps != nil {
+		if err := steps.flush(ctx); err != nil && !errors.Is(err, ErrStale) {
+			return err
+		}
+	}
+	return c.release(ctx, g)
 }

@@ -25,7 +25,7 @@ type pendingCompletion struct {
 	grant   Grant
 	done    preparedCompletion
 	failure *progress.Failure // makes a pending release a save
-	steps   *stepSaver        // set only in the resender for steps
+	steps   *stepSaver        // has the unconfirmed steps, which precede a release
 	// The other fields are zero while Do itself is still sending the completion.
 	expires time.Time
 	bytes   int

@@ -64,7 +64,7 @@ func (c *Client) releasePolicy() resendPolicy {
 			if p.failure != nil {
 				return c.save(ctx, &p.grant, p.failure)
 			}
-			return c.release(ctx, &p.grant)
+			return c.releaseSaved(ctx, &p.grant, p.steps)
 		},
 		logDrop: func(g *Grant, cause string) {
 			c.log.Warn("warifu: a release was not recorded", "consumer", g.Consumer, "fence", g.Fence, "error", cause)

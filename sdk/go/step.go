@@ -45,7 +45,8 @@ func Hold() StepOption { return holdOption{} }
 //   - [ErrNoResult]: the step has finished, but its result cannot be encoded or decoded, or was not
 //     kept. An event's step results share the consumer's result limit.
 //   - The context's cause, or a failed call. If fn has succeeded, Step returns its value too, and the
-//     client goes on resending the result.
+//     client goes on resending the result. The error is [Retryable] unless the server has refused the
+//     result, because the client releases the grant only after it.
 func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), opts ...StepOption) (T, error) {
 	var value T
 	var s stepSettings

@@ -96,12 +96,12 @@ func (r *stepRun) step(ctx context.Context, name string, s stepSettings, fn func
 	switch {
 	case err == nil:
 		err = r.save(ctx, report)
-		r.settle(name, true, err == nil)
+		r.settle(name, true, err != nil && !IsRetryable(err))
 	case r.outcomeKnown(err):
 		if s.held {
 			r.saver().withdraw(ctx, start)
 		}
-		r.settle(name, false, true)
+		r.settle(name, false, false)
 	}
 	return nil, err
 }
@@ -158,6 +158,7 @@ func (r *stepRun) start(ctx context.Context, start progress.Step) error {
 }
 
 // save stores a step's result. The client remembers one that the record lacks, for its next run of the event.
+// The error is retryable while the server may yet accept the result, because a release is sent only after it.
 func (r *stepRun) save(ctx context.Context, report progress.Step) error {
 	unsaved := &r.client.unsavedSteps
 	if r.grant.Unprotected {
@@ -165,8 +166,11 @@ func (r *stepRun) save(ctx context.Context, report progress.Step) error {
 		return nil
 	}
 	err := r.saver().finish(ctx, r.Context, report, func() { unsaved.put(r, report) })
-	if err == nil {
+	switch {
+	case err == nil:
 		unsaved.remove(&r.grant, report.Name)
+	case !conclusive(err):
+		return Retryable(marks.UnavailableError{Err: err})
 	}
 	return r.noteStale(err)
 }
@@ -209,13 +213,13 @@ func (r *stepRun) begin(name string, held bool) {
 	}
 }
 
-// settle follows a step whose outcome this worker knows. Unless that is saved, the next worker may not.
-func (r *stepRun) settle(name string, finished, saved bool) {
+// settle follows a step whose outcome this worker knows. If the server has refused that, the next worker will not.
+func (r *stepRun) settle(name string, finished, refused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.finished = r.mu.finished || finished
 	r.mu.open = slices.DeleteFunc(r.mu.open, func(open string) bool { return open == name })
-	if saved {
+	if !refused {
 		r.mu.unsettled--
 	}
 }
@@ -223,13 +227,14 @@ func (r *stepRun) settle(name string, finished, saved bool) {
 // stepsSummary is what a run's steps mean for the handler's error.
 type stepsSummary struct {
 	unknown, finished bool
-	open              string // a held step whose outcome is unknown
+	open              string     // a held step whose outcome is unknown
+	saver             *stepSaver // nil if no step has had anything to save
 }
 
 func (r *stepRun) summary() stepsSummary {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := stepsSummary{unknown: r.mu.unsettled > 0, finished: r.mu.finished}
+	s := stepsSummary{unknown: r.mu.unsettled > 0, finished: r.mu.finished, saver: r.mu.saver}
 	if len(r.mu.open) > 0 {
 		s.open = r.mu.open[0]
 	}

@@ -129,7 +129,7 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	case gate.Deferred:
 		a.noteDeferral(&gate.Found)
 	case failed && !run.grant.Unprotected:
-		failure := progress.Failure{Release: warifu.IsRetryable(err), Steps: clientHooks.UnconfirmedSteps(h.client, &run.grant)}
+		failure := progress.Failure{Release: warifu.IsRetryable(err), Steps: gate.Unconfirmed}
 		a.noteFailure(ctx, h, &run.grant, &gate.Found, failure)
 	}
 	switch {

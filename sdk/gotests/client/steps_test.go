@@ -106,15 +106,32 @@ func TestResultOfAHeldStepOutlastsAnOutage(t *testing.T) {
 		link := c.server.NewLink()
 		var outage *warifutest.Fault
 		c.during["charge"] = func() error { outage = link.Unavailable(0); return nil }
-		if err := c.deliver(link.Client(), warifu.ErrUnavailable, "reserve", "charge"); warifu.IsRetryable(err) {
-			c.Errorf("%v is retryable", err)
-		}
+		_ = c.deliver(link.Client(), warifu.ErrUnavailable, "reserve", "charge")
 		time.Sleep(5 * time.Minute)
 		_ = c.deliver(c.server.Client(), warifu.ErrInDoubt, "reserve", "charge")
 		outage.End()
 		time.Sleep(time.Minute)
 		_ = c.deliver(c.server.Client(), nil, allEffects...)
 	})
+}
+
+// The worker knows every outcome, so no person is needed. Its release must not overtake the result.
+func TestLateSaveEndsTheDoubtUnderHold(t *testing.T) {
+	for i, name := range allEffects {
+		t.Run(name, func(t *testing.T) {
+			runCheckout(t, warifutest.Policy{Hold: true}, func(c *checkout) {
+				link := c.server.NewLink()
+				var outage *warifutest.Fault
+				c.during[name] = func() error { outage = link.Unavailable(0); return nil }
+				_ = c.deliver(link.Client(), warifu.ErrUnavailable, allEffects[:i+1]...)
+				time.Sleep(5 * time.Minute)
+				_ = c.deliver(c.server.Client(), warifu.ErrInDoubt, allEffects[:i+1]...)
+				outage.End()
+				time.Sleep(time.Minute)
+				_ = c.deliver(c.server.Client(), nil, allEffects...)
+			})
+		})
+	}
 }
 
 // Another worker takes the event over and releases it, so the server refuses the first worker's save.

@@ -102,10 +102,17 @@ func TestOpenStepParksItsMessageAndUsesNoAttempt(t *testing.T) {
 }
 
 func TestParkedCopyCarriesAnUnconfirmedStep(t *testing.T) {
+	t.Run("REGRANT", func(t *testing.T) { testParkedStep(t, warifutest.Policy{}) })
+	t.Run("HOLD", func(t *testing.T) { testParkedStep(t, warifutest.Policy{Hold: true}) })
+}
+
+func testParkedStep(t *testing.T, policy warifutest.Policy) {
+	t.Helper()
 	for _, name := range []string{"charge", "mail"} {
 		for _, stopAfter := range []time.Duration{2 * time.Second, 2 * time.Minute} {
 			t.Run(name+"/"+stopAfter.String(), func(t *testing.T) {
 				runLoopTest(t, func(r *loopTest) {
+					r.server.Consumer("orders", policy)
 					link := r.server.NewLink()
 					client := link.Client()
 					r.cfg.Handler = r.checkout(client, func(step string) error {
@@ -128,6 +135,28 @@ func TestParkedCopyCarriesAnUnconfirmedStep(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// With one attempt, a failure that counted would be a dead letter.
+func TestOutageAtASaveNeedsNoPersonAndUsesNoAttempt(t *testing.T) {
+	for _, length := range []time.Duration{40 * time.Second, 5 * time.Minute} {
+		t.Run(length.String(), func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.server.Consumer("orders", warifutest.Policy{Hold: true})
+				r.cfg.MaxAttempts, r.cfg.Handler = 1, r.checkout(r.client, func(step string) error {
+					if step == "mail" {
+						time.AfterFunc(length, r.server.Unavailable(0).End)
+					}
+					return nil
+				})
+				r.send("a")
+				r.start()
+				elapse(length + 5*time.Minute)
+				r.wantEffects("charge", "mail")
+				r.wantAllAckedWithDeadLetters()
+			})
+		})
 	}
 }
 

@@ -32,7 +32,7 @@ var mutants = []mutant{
 	{"extension-not-stored", "storage/claim/transition.go", "min(dated.Add(t.Lease), next.HoldUntil))", "now)"},
 	{"any-attempt-abandoned", "storage/claim/transition.go", "cur.AttemptID == t.Attempt && cur.releasable", "cur.releasable"},
 	{"late-completion-refused", "storage/claim/transition.go", "case InProgress, InDoubt, Released:", "case InProgress, Released:"},
-	{"retryable-not-released", "sdk/go/do.go", "errors.Join(err, c.releaseUnused(ctx, g, s.generatedID)), true)", "err, true)"},
+	{"retryable-not-released", "sdk/go/do.go", "errors.Join(err, c.releaseAfter(ctx, g, steps.saver, s.generatedID)), true)", "err, true)"},
 	{"journal-ignored", "sdk/go/failopen_local.go", "if !c.unprotected.hasUnreconciled(keyOf(e.Consumer, e.ID)) {", "if true {"},
 	{"recovery-delay-ignored", "sdk/go/recovery.go", "inDoubt.doubt.age; left > 0 {", "inDoubt.doubt.age; false {"},
 	{"disconnect-cancels-handler", "sdk/go/idemhttp/exchange.go", "ctx = context.WithoutCancel(r.Context())", "ctx = r.Context()"},

@@ -23,6 +23,8 @@ type Claim struct {
 	// Deferred means that the progress has not passed the gate. Nothing was written.
 	Deferred bool
 	Found    Progress
+	// Unconfirmed holds the reports that a failed run's steps have not been able to save.
+	Unconfirmed []Step
 }
 
 // Progress is what an unfinished record keeps about its earlier grants.
