@@ -33,7 +33,7 @@ var largeResponse = make([]byte, 1<<20)
 
 func (p *process) serveMiddleware(client *warifu.Client, log *slog.Logger) error {
 	m, err := idemhttp.New(idemhttp.Config{
-		Backend: client, Consumer: p.consumer, Wait: p.service.wait, Logger: log,
+		Backend: client, Consumer: p.consumer, Wait: p.service.wait, Logger: log, Recoveries: p.stepLookups(),
 		Principal: func(*http.Request) (string, error) { return principal, nil },
 	})
 	if err != nil {

@@ -145,6 +145,8 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 		return "a step of the store's clock brought the last attempt forward", justified
 	case is(consumer.ReasonTooOld) && d.age >= h.service.retention()-clockTolerance:
 		return "the message is older than the retention", justified
+	case is(consumer.ReasonTooOld) && l.predatesMark(h, d.at):
+		return "the message is older than a restore mark", justified
 	case is(consumer.ReasonTooOld) && l.believedWrongClock(span{h.sentAt[0], d.at}):
 		return "the store's clock was wrong", justified
 	case is(consumer.ReasonNoID) && h.service.brokerIDs && h.reachedLimit(d.at):

@@ -32,6 +32,7 @@ type ledger struct {
 	wrongClocks []span
 	clockSteps  []span // wrong clocks, and hosts that wake from sleep
 	storeFull   []span
+	marks       []span // the operator's tries to set a restore mark
 	pauses      map[*host][]span
 	processes   map[string]*process
 	policies    map[*service][]*policySpan

@@ -138,7 +138,11 @@ func newPlan(seed uint64) *plan {
 	}
 	p.addDuplicatedBadMessages()
 	p.addAimedFaults(newRandom(^seed))
-	p.addSteps(newRandom(seed^1<<63), stepEvents, stepFaults)
+	if r := newRandom(seed ^ 1<<63); seed%8 == 5 {
+		p.keepOnlySteps(r)
+	} else {
+		p.addSteps(r, stepEvents, stepFaults)
+	}
 	return p
 }
 

@@ -3,7 +3,7 @@ package simulation
 import "testing"
 
 // fixedSeeds are the simulation's seeds outside a soak run.
-var fixedSeeds = []uint64{430, 434, 448}
+var fixedSeeds = []uint64{430, 434, 448, 5}
 
 // recoverySeed selects workers that look up whether an effect happened after its lease has expired.
 const recoverySeed = 2
@@ -22,7 +22,7 @@ func TestFixedSeedsCoverEveryFault(t *testing.T) {
 			entries[s.entry] = true
 		}
 	}
-	all := len(faultKinds) + len(aimedKinds) + len(stepFaultKinds)
+	all := len(faultKinds) + len(aimedKinds) + len(stepFaultKinds) + 1 // the restore mark
 	if len(kinds) != all || len(entries) != 4 || len(embedded) != 2 || len(https) != 2 {
 		t.Errorf("choose other seeds: these cover %d of %d faults, entries %v, embedded %v, HTTPS %v", len(kinds), all, entries, embedded, https)
 	}

@@ -67,7 +67,10 @@ func runServer(p *process) (err error) {
 	if sim.network.tls != nil {
 		public = tls.NewListener(public, sim.network.tls)
 	}
-	return daemon.Serve(p.serving, sys, cfg, public, store)
+	if err = daemon.Serve(p.serving, sys, cfg, public, store); errors.Is(err, storage.ErrDamaged) && !p.exited() {
+		sim.check(err) // its restart would hide it
+	}
+	return err
 }
 
 func newSharedStore(clock func() time.Time) *stores.Store {

@@ -48,11 +48,13 @@ func runFixedSeeds(t *testing.T) {
 		all = all && got != nil
 		total.add(got)
 	}
-	// The judge counts runs by the features that they used: observe mode, a renamed consumer, and
-	// each way to call the SDK.
+	// The judge counts runs by the features that they used: observe mode, a renamed consumer,
+	// each way to call the SDK, and steps.
 	wanted := []string{
 		"run: observed", "run: under an alias", "repeat: the second run was observed",
 		"run: Do", "run: Claim", "run: Do with the caller's attempt ID", "run: Claim with the caller's attempt ID",
+		"step: called via queue", "step: called via middleware", "step: called via caller", "step: replayed",
+		"step lookup: " + string(effectFound), "step lookup: " + string(effectMissing), "step lookup: " + string(lookupFailed),
 	}
 	for _, name := range wanted {
 		if all && total[name] == 0 {

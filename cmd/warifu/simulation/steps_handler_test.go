@@ -119,7 +119,7 @@ func (p *process) stepLookups() (opts []warifu.ClaimOption) {
 			}))
 		default:
 			opts = append(opts, warifu.WithStepRecovery(name, recoveryDelay, func(ctx context.Context, d warifu.Doubt) (string, bool, error) {
-				return p.lookUpStep(ctx, d.EventID, d.Step)
+				return p.lookUpStep(ctx, p.sim.ledger.withSteps(recordKey{p.service.name, d.EventID}).name, d.Step)
 			}))
 		}
 	}

@@ -68,11 +68,12 @@ func (l *ledger) withSteps(key recordKey) (found *history) {
 	return found
 }
 
-// resolvingSteps reports whether the operator acts. Unless it races, it leaves open steps to their lookups.
+// resolvingSteps reports whether the operator acts. Unless it races, it leaves open steps to their
+// lookups, which a restore mark can rule out.
 func (l *ledger) resolvingSteps(h *history, d doubt, open, races bool) (acts bool) {
 	l.locked(func() {
 		d.age = l.trueTime().Sub(h.created)
-		lookedUp := open && h.service.looksUpSteps
+		lookedUp := open && h.service.looksUpSteps && !l.predatesMark(h, d.at)
 		_, n := l.explainDoubt(h, d)
 		if acts = races || n != notYet && !lookedUp; !acts {
 			return

@@ -36,7 +36,7 @@ var stepFaultKinds = []faultKind{
 func (p *plan) addSteps(r random, events, faults int) {
 	services := slices.DeleteFunc(slices.Clone(p.services), func(s *service) bool { return s.entry == viaProxy })
 	for _, s := range services {
-		s.looksUpSteps = s.entry != viaMiddleware && r.chance(0.5)
+		s.looksUpSteps = r.chance(0.5)
 	}
 	own := plan{random: r, events: p.events}
 	for range events {

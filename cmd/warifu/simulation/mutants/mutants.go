@@ -57,7 +57,7 @@ var mutants = []mutant{
 	// The save.
 	{"save-not-sent", "sdk/go/consumer_hooks.go", "err := c.save(ctx, g, &f)", "var err *Error\nif f.Release {\nerr = c.save(ctx, g, &f)\n}"},
 	{"save-not-resent", "sdk/go/consumer_hooks.go", "c.releases.enqueue(&pendingCompletion{grant: *g, failure: &f})\n\treturn err", "return nil"},
-	{"save-not-carried", "sdk/go/consumer/forward.go", " + j.unreported.encode()", ""},
+	{"save-not-carried", "sdk/go/consumer/forward.go", " + j.unreported.encode(c.Headers == delivery.AllHeaders)", ""},
 	{"save-keeps-crashes", "storage/claim/progress.go", "Progress{Reported: rec.Attempt, At: now,", "Progress{Crashes: DecodeProgress(rec.Progress).Crashes, Reported: rec.Attempt, At: now,"},
 	{"save-does-not-release", "storage/claim/progress.go", "s.Release && rec.State != Released", "false"},
 	{"schedule-not-shared", "sdk/go/internal/delivery/deferred.go", "s := m.in.Schedule", "s := m.Schedule"},
@@ -82,4 +82,17 @@ var mutants = []mutant{
 	// Callers of Claim and Do.
 	{"callers-attempt-abandoned", "sdk/go/failure_policy.go", "!unanswered || !s.generatedID ||", "!unanswered ||"},
 	{"unprotected-grant-kept", "sdk/go/claim.go", "c.startExpiry(&result.Grant, s.lease)", ""},
+
+	// Steps: the save.
+	{"step-save-not-awaited", "sdk/go/step_run.go", "return Retryable(marks.UnavailableError{Err: err})", "return nil"},
+	{"late-step-not-released", "sdk/go/step_run.go", "err != nil && !IsRetryable(err))", "err != nil)"},
+
+	// Steps: the replay.
+	{"finished-step-runs", "sdk/go/step_run.go", "case recorded.Status == progress.Finished:", "case recorded.Status == progress.Finished && s.held:"},
+	{"other-step-replayed", "sdk/go/step_run.go", "return &recorded, nil", "return &r.recorded[0], nil"},
+
+	// Steps: the hold.
+	{"unknown-step-withdrawn", "sdk/go/step_run.go", "case r.outcomeKnown(err):", "default:"},
+	{"held-step-unprotected", "sdk/go/step_run.go", "if s.held {\n\t\tif err := r.start(", "if s.held && !r.grant.Unprotected {\n\t\tif err := r.start("},
+	{"open-step-counts", "sdk/go/consumer/handler.go", "case failed && leftStepOpen(err):", "case false:"},
 }
