@@ -131,6 +131,9 @@ func (g *callGate) enter() bool {
 	return false
 }
 
+// join is enter on behalf of a call in flight, so it works on a closed gate too.
+func (g *callGate) join() { g.state.Add(2) }
+
 func (g *callGate) exit() {
 	if g.state.Add(-2) == 1 {
 		g.once.Do(func() { close(g.empty) })

@@ -19,19 +19,21 @@ type stepSaver struct {
 	grant  Grant
 	lease  time.Duration // what was left of it at the first step
 
-	// turn is a lock that a waiter can give up. It guards inCall.
-	turn   chan struct{}
-	inCall bool // the handler's Do call has not returned, so Close waits
+	// turn is a lock that a waiter can give up.
+	turn chan struct{}
 
 	mu struct {
 		sync.Mutex
 		unconfirmed []progress.Step
 		refusal     *Error // the server will accept no further report
+		inCall      bool   // the handler's Do call has not returned, so Close waits
 	}
 }
 
 func newStepSaver(c *Client, g *Grant, inCall bool) *stepSaver {
-	return &stepSaver{client: c, grant: *g, lease: time.Until(g.LeaseUntil), turn: make(chan struct{}, 1), inCall: inCall}
+	s := &stepSaver{client: c, grant: *g, lease: time.Until(g.LeaseUntil), turn: make(chan struct{}, 1)}
+	s.mu.inCall = inCall
+	return s
 }
 
 // finish sends a result until it gets a definite answer, the handler is canceled, or a lease's time has passed.
@@ -95,31 +97,34 @@ func (s *stepSaver) resendInBackground() {
 	s.client.stepSaves.enqueue(&pendingCompletion{grant: s.grant, steps: s})
 }
 
-// leaveCall waits for a request in flight, which Close would no longer wait for.
+// leaveCall does not wait for a request in flight, which a silent server can hold up.
 func (s *stepSaver) leaveCall() {
-	s.turn <- struct{}{}
-	s.inCall = false
-	<-s.turn
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.inCall = false
+}
+
+// enterGate makes Close wait for a step's request, which may outlive the Do call.
+func (s *stepSaver) enterGate() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.inCall {
+		s.client.gate.join()
+		return true
+	}
+	return s.client.gate.enter()
 }
 
 func (s *stepSaver) flushFromStep(ctx context.Context) *Error {
-	return s.inTurn(ctx, func() *Error {
-		if !s.inCall {
-			if !s.client.gate.enter() {
-				return closedError(opSave)
-			}
-			defer s.client.gate.exit()
-		}
-		return s.send(ctx)
-	})
+	if !s.enterGate() {
+		return closedError(opSave)
+	}
+	defer s.client.gate.exit()
+	return s.flush(ctx)
 }
 
 // flush sends the unconfirmed reports, if there are any.
 func (s *stepSaver) flush(ctx context.Context) *Error {
-	return s.inTurn(ctx, func() *Error { return s.send(ctx) })
-}
-
-func (s *stepSaver) inTurn(ctx context.Context, f func() *Error) *Error {
 	select {
 	case s.turn <- struct{}{}:
 	default:
@@ -130,7 +135,7 @@ func (s *stepSaver) inTurn(ctx context.Context, f func() *Error) *Error {
 		}
 	}
 	defer func() { <-s.turn }()
-	return f()
+	return s.send(ctx)
 }
 
 func (s *stepSaver) send(ctx context.Context) *Error {

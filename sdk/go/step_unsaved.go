@@ -31,7 +31,8 @@ type unsavedSteps struct {
 
 type unsavedEvent struct {
 	content [sha256.Size]byte
-	attempt uint32 // 0 for an unprotected run
+	fence   int64  // of the latest grant that has added a result, or 0
+	attempt uint32 // likewise
 	at      time.Time
 	steps   map[string]progress.Step
 	bytes   int64
@@ -41,7 +42,8 @@ func contentOf(r *stepRun) [sha256.Size]byte { return sha256.Sum256(fmt.Appendf(
 
 // belongsTo reports whether the run is for the same content and record. A new record counts its attempts anew.
 func (e *unsavedEvent) belongsTo(r *stepRun) bool {
-	return time.Since(e.at) <= unsavedStepsAgeMax && (r.grant.Unprotected || r.grant.Attempt > e.attempt) && e.content == contentOf(r)
+	recreated := r.grant.Fence > e.fence && r.grant.Attempt <= e.attempt
+	return time.Since(e.at) <= unsavedStepsAgeMax && !recreated && e.content == contentOf(r)
 }
 
 func (u *unsavedSteps) find(r *stepRun, name string) *progress.Step {
@@ -50,10 +52,11 @@ func (u *unsavedSteps) find(r *stepRun, name string) *progress.Step {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if e := u.mu.events[keyOf(r.grant.Consumer, r.grant.EventID)]; e != nil && e.belongsTo(r) {
-		if step, ok := e.steps[name]; ok {
-			return &step
-		}
+	key := keyOf(r.grant.Consumer, r.grant.EventID)
+	if e := u.mu.events[key]; e == nil || !e.belongsTo(r) {
+		u.drop(key) // a later attempt of a new record would pass for one of the old
+	} else if step, ok := e.steps[name]; ok {
+		return &step
 	}
 	return nil
 }
@@ -74,15 +77,17 @@ func (u *unsavedSteps) put(r *stepRun, step progress.Step) {
 	if u.bytes.Load()+size > unsavedStepsBytesMax {
 		return
 	}
-	e, content := u.mu.events[key], contentOf(r)
-	if e == nil || e.content != content || !r.grant.Unprotected && r.grant.Attempt < e.attempt {
+	e := u.mu.events[key]
+	if e == nil || !e.belongsTo(r) {
 		u.drop(key)
-		if e = (&unsavedEvent{content: content, steps: map[string]progress.Step{}}); u.mu.events == nil {
+		if e = (&unsavedEvent{content: contentOf(r), steps: map[string]progress.Step{}}); u.mu.events == nil {
 			u.mu.events = map[leases.Key]*unsavedEvent{}
 		}
 		u.mu.events[key] = e
 	}
-	e.attempt, e.at = max(e.attempt, r.grant.Attempt), time.Now()
+	if e.at = time.Now(); r.grant.Fence > e.fence {
+		e.fence, e.attempt = r.grant.Fence, r.grant.Attempt
+	}
 	if _, known := e.steps[step.Name]; !known {
 		e.steps[step.Name], e.bytes = step, e.bytes+size
 		u.bytes.Add(size)

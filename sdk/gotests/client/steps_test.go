@@ -182,6 +182,53 @@ func TestUnprotectedRunRefusesAHeldStepAndRemembersTheOthers(t *testing.T) {
 	})
 }
 
+// The save of the first remembered result fails once.
+func TestFailedSaveKeepsTheOtherRememberedResults(t *testing.T) {
+	runCheckout(t, warifutest.Policy{FailOpen: true}, func(c *checkout) {
+		client := c.server.Client()
+		if _, err := client.Policy(c.Context(), order.Consumer); err != nil {
+			c.Fatal(err)
+		}
+		outage := c.server.Unavailable(0)
+		for _, want := range []error{errProvider, nil} {
+			_, err := client.Do(c.Context(), order, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+				if g.Unprotected {
+					return warifu.Completion{}, errors.Join(c.step(ctx, "reserve"), c.step(ctx, "mail"), warifu.Retryable(errProvider))
+				}
+				c.server.LoseReplies(8, warifutest.CallRelease)
+				return warifu.Completion{}, errors.Join(c.step(ctx, "reserve"), c.step(ctx, "mail"))
+			})
+			if !errors.Is(err, want) || !slices.Equal(c.effects, []string{"reserve", "mail"}) {
+				c.Fatalf("Do = %v after the effects %v, want %v after one of each", err, c.effects, want)
+			}
+			outage.End()
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// The resend in the background then waits for its own timeout.
+func TestCanceledDoDoesNotWaitForASilentSave(t *testing.T) {
+	for cancelAfter := time.Second; cancelAfter < 30*time.Second; cancelAfter += 3 * time.Second {
+		runCheckout(t, warifutest.Policy{}, func(c *checkout) {
+			link := c.server.NewLink()
+			ctx, cancel := context.WithTimeout(c.Context(), cancelAfter)
+			defer cancel()
+			var silence *warifutest.Fault
+			c.during["reserve"] = func() error { silence = link.Slow(0, time.Hour); return nil }
+			began := time.Now()
+			_, err := link.Client().Do(ctx, order, func(ctx context.Context, g warifu.Grant) (warifu.Completion, error) {
+				_, err := c.handle(ctx, g)
+				return warifu.Completion{}, fmt.Errorf("%v", err) //nolint:errorlint // without its mark, no release follows
+			})
+			if late := time.Since(began) - cancelAfter; err == nil || late > 2*time.Second {
+				c.Errorf("Do = %v, %s after its context ended at %s; want an error within 2s", err, late, cancelAfter)
+			}
+			silence.End()
+		})
+	}
+}
+
 func TestObservingClientRunsEveryStep(t *testing.T) {
 	runCheckout(t, warifutest.Policy{}, func(c *checkout) {
 		client := c.server.Client(warifu.WithObserve(true))

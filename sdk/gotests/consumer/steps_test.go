@@ -160,6 +160,32 @@ func TestOutageAtASaveNeedsNoPersonAndUsesNoAttempt(t *testing.T) {
 	}
 }
 
+// Run and Close together must end within Kubernetes' default grace period, and the copy must have the result.
+func TestSilentSaveDoesNotDelayAShutdown(t *testing.T) {
+	for work := time.Second; work < 30*time.Second; work += 3 * time.Second {
+		t.Run(work.String(), func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				link := r.server.NewLink()
+				client := link.Client()
+				r.cfg.Handler = r.checkout(client, func(string) error {
+					time.Sleep(work)
+					link.Slow(0, time.Hour)
+					return nil
+				})
+				r.send("a")
+				r.start()
+				elapse(time.Second)
+				began := time.Now()
+				_, _ = r.stop(), client.Close()
+				if took := time.Since(began); took >= 30*time.Second || len(r.broker.parking) != 1 {
+					r.Errorf("the shutdown took %s and parked %d copies; want under 30s, and 1", took, len(r.broker.parking))
+				}
+				elapse(2 * time.Hour)
+			})
+		})
+	}
+}
+
 func TestHeldStepWaitsOutAnOutageOfAFailOpenConsumer(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{FailOpen: true})
