@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/internal/progress"
+	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 )
 
 // lastSaveTimeout limits a save whose handler is canceled. The consumer loop abandons that handler after 3 s.
@@ -72,7 +73,7 @@ func (s *stepSaver) withdraw(ctx context.Context, start progress.Step) {
 }
 
 func (s *stepSaver) lastTry(ctx context.Context) *Error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSaveTimeout)
+	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, lastSaveTimeout)
 	defer cancel()
 	return s.flushFromStep(ctx)
 }
@@ -120,6 +121,12 @@ func (s *stepSaver) flushFromStep(ctx context.Context) *Error {
 		return closedError(opSave)
 	}
 	defer s.client.gate.exit()
+	if deadline := shutdown.FromContext(ctx); ctx.Done() == nil && deadline != nil { // the step is detached from its handler
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(deadline, cancel)()
+	}
 	return s.flush(ctx)
 }
 

@@ -186,6 +186,35 @@ func TestSilentSaveDoesNotDelayAShutdown(t *testing.T) {
 	}
 }
 
+// The step ends just after the loop has abandoned its handler. Its save must end with the shutdown's other calls.
+func TestLateStepDoesNotDelayAShutdown(t *testing.T) {
+	for name, stepContext := range map[string]func(context.Context) context.Context{
+		"canceled": func(ctx context.Context) context.Context { return ctx }, "detached": context.WithoutCancel,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.server.Consumer("orders", warifutest.Policy{Lease: time.Minute})
+				link := r.server.NewLink()
+				client := link.Client()
+				r.cfg.Handler = consumer.Service(client, func(ctx context.Context, _ *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
+					_, err := warifu.Step(stepContext(ctx), "mail", func(context.Context) (int, error) { time.Sleep(29100 * time.Millisecond); return 1, nil })
+					return warifu.Completion{}, err
+				})
+				r.send("a")
+				r.start()
+				elapse(time.Second)
+				link.Slow(0, time.Hour)
+				began := time.Now()
+				_, _ = r.stop(), client.Close()
+				if took := time.Since(began); took >= 30*time.Second {
+					r.Errorf("the shutdown took %s, want under 30s", took)
+				}
+				elapse(2 * time.Hour)
+			})
+		})
+	}
+}
+
 func TestHeldStepWaitsOutAnOutageOfAFailOpenConsumer(t *testing.T) {
 	runLoopTest(t, func(r *loopTest) {
 		r.server.Consumer("orders", warifutest.Policy{FailOpen: true})
