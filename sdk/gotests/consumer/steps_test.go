@@ -169,7 +169,7 @@ func TestSilentSaveDoesNotDelayAShutdown(t *testing.T) {
 				client := link.Client()
 				r.cfg.Handler = r.checkout(client, func(string) error {
 					time.Sleep(work)
-					link.Slow(0, time.Hour)
+					link.Slow(0, time.Minute)
 					return nil
 				})
 				r.send("a")
@@ -180,7 +180,7 @@ func TestSilentSaveDoesNotDelayAShutdown(t *testing.T) {
 				if took := time.Since(began); took >= 30*time.Second || len(r.broker.parking) != 1 {
 					r.Errorf("the shutdown took %s and parked %d copies; want under 30s, and 1", took, len(r.broker.parking))
 				}
-				elapse(2 * time.Hour)
+				elapse(2 * time.Minute) // for the requests that Close has left
 			})
 		})
 	}
@@ -203,13 +203,13 @@ func TestLateStepDoesNotDelayAShutdown(t *testing.T) {
 				r.send("a")
 				r.start()
 				elapse(time.Second)
-				link.Slow(0, time.Hour)
+				link.Slow(0, time.Minute)
 				began := time.Now()
 				_, _ = r.stop(), client.Close()
 				if took := time.Since(began); took >= 30*time.Second {
 					r.Errorf("the shutdown took %s, want under 30s", took)
 				}
-				elapse(2 * time.Hour)
+				elapse(2 * time.Minute) // for the requests that Close has left
 			})
 		})
 	}
