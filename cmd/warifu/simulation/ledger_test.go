@@ -32,6 +32,7 @@ type ledger struct {
 	wrongClocks []span
 	clockSteps  []span // wrong clocks, and hosts that wake from sleep
 	storeFull   []span
+	marks       []span // the operator's tries to set a restore mark
 	pauses      map[*host][]span
 	processes   map[string]*process
 	policies    map[*service][]*policySpan
@@ -72,6 +73,7 @@ type policySpan struct {
 // history is what happened to one event.
 type history struct {
 	*event
+	stepHistory
 	created            time.Time
 	unsettled          int // messages in the broker, and clients that still retry
 	runs               []*run
@@ -127,6 +129,7 @@ type run struct {
 type doubt struct {
 	at    time.Duration
 	fence int64
+	age   time.Duration // of an event with steps, in true time
 }
 
 type deadLetter struct {

@@ -102,10 +102,17 @@ func TestOpenStepParksItsMessageAndUsesNoAttempt(t *testing.T) {
 }
 
 func TestParkedCopyCarriesAnUnconfirmedStep(t *testing.T) {
+	t.Run("REGRANT", func(t *testing.T) { testParkedStep(t, warifutest.Policy{}) })
+	t.Run("HOLD", func(t *testing.T) { testParkedStep(t, warifutest.Policy{Hold: true}) })
+}
+
+func testParkedStep(t *testing.T, policy warifutest.Policy) {
+	t.Helper()
 	for _, name := range []string{"charge", "mail"} {
 		for _, stopAfter := range []time.Duration{2 * time.Second, 2 * time.Minute} {
 			t.Run(name+"/"+stopAfter.String(), func(t *testing.T) {
 				runLoopTest(t, func(r *loopTest) {
+					r.server.Consumer("orders", policy)
 					link := r.server.NewLink()
 					client := link.Client()
 					r.cfg.Handler = r.checkout(client, func(step string) error {
@@ -128,6 +135,83 @@ func TestParkedCopyCarriesAnUnconfirmedStep(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// With one attempt, a failure that counted would be a dead letter.
+func TestOutageAtASaveNeedsNoPersonAndUsesNoAttempt(t *testing.T) {
+	for _, length := range []time.Duration{40 * time.Second, 5 * time.Minute} {
+		t.Run(length.String(), func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.server.Consumer("orders", warifutest.Policy{Hold: true})
+				r.cfg.MaxAttempts, r.cfg.Handler = 1, r.checkout(r.client, func(step string) error {
+					if step == "mail" {
+						time.AfterFunc(length, r.server.Unavailable(0).End)
+					}
+					return nil
+				})
+				r.send("a")
+				r.start()
+				elapse(length + 5*time.Minute)
+				r.wantEffects("charge", "mail")
+				r.wantAllAckedWithDeadLetters()
+			})
+		})
+	}
+}
+
+// Run and Close together must end within Kubernetes' default grace period, and the copy must have the result.
+func TestSilentSaveDoesNotDelayAShutdown(t *testing.T) {
+	for work := time.Second; work < 30*time.Second; work += 3 * time.Second {
+		t.Run(work.String(), func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				link := r.server.NewLink()
+				client := link.Client()
+				r.cfg.Handler = r.checkout(client, func(string) error {
+					time.Sleep(work)
+					link.Slow(0, time.Minute)
+					return nil
+				})
+				r.send("a")
+				r.start()
+				elapse(time.Second)
+				began := time.Now()
+				_, _ = r.stop(), client.Close()
+				if took := time.Since(began); took >= 30*time.Second || len(r.broker.parking) != 1 {
+					r.Errorf("the shutdown took %s and parked %d copies; want under 30s, and 1", took, len(r.broker.parking))
+				}
+				elapse(2 * time.Minute) // for the requests that Close has left
+			})
+		})
+	}
+}
+
+// The step ends just after the loop has abandoned its handler. Its save must end with the shutdown's other calls.
+func TestLateStepDoesNotDelayAShutdown(t *testing.T) {
+	for name, stepContext := range map[string]func(context.Context) context.Context{
+		"canceled": func(ctx context.Context) context.Context { return ctx }, "detached": context.WithoutCancel,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLoopTest(t, func(r *loopTest) {
+				r.server.Consumer("orders", warifutest.Policy{Lease: time.Minute})
+				link := r.server.NewLink()
+				client := link.Client()
+				r.cfg.Handler = consumer.Service(client, func(ctx context.Context, _ *consumer.Message, _ warifu.Grant) (warifu.Completion, error) {
+					_, err := warifu.Step(stepContext(ctx), "mail", func(context.Context) (int, error) { time.Sleep(29100 * time.Millisecond); return 1, nil })
+					return warifu.Completion{}, err
+				})
+				r.send("a")
+				r.start()
+				elapse(time.Second)
+				link.Slow(0, time.Minute)
+				began := time.Now()
+				_, _ = r.stop(), client.Close()
+				if took := time.Since(began); took >= 30*time.Second {
+					r.Errorf("the shutdown took %s, want under 30s", took)
+				}
+				elapse(2 * time.Minute) // for the requests that Close has left
+			})
+		})
 	}
 }
 
