@@ -2,7 +2,8 @@
  * The public client. A call passes down through these folders:
  *
  * - `do/` runs the handler, renews its lease and stores its completion.
- * - `claim/` routes each step of a claim to the server or the journal.
+ * - `steps/` replays and saves the handler's steps.
+ * - `claim/` routes each call of a claim to the server or the journal.
  * - `failure-policy/` handles calls that get no decision, with `fail-open/` and `journal/`.
  * - `retry/` resends failed calls within a budget.
  * - `batch/` combines concurrent calls into one request.
@@ -23,7 +24,7 @@ import { Lease, LeaseRenewer } from "./do/lease-renewal.js";
 import { PolicyCache } from "./failure-policy/policy-cache.js";
 import { CallRunner } from "./retry/retry.js";
 import { RetryBudget } from "./retry/retry-budget.js";
-import type { Scope } from "./runtime/call-scope.js";
+import { type Scope, unbounded } from "./runtime/call-scope.js";
 import { spanOf, traceHandler, withSpan } from "./tracing/tracing.js";
 import { Breaker } from "./transport/breaker.js";
 import { checkOutcome, checkTypes } from "./transport/completion-types.js";
@@ -33,6 +34,7 @@ import {
 } from "./transport/request.js";
 import { progressFound } from "./transport/response.js";
 import { sanitizeCompletion } from "./transport/sanitize-completion.js";
+import { stepsFound } from "./transport/step-messages.js";
 import { type ClientTransport, newTransport } from "./transport/transport.js";
 
 /**
@@ -95,7 +97,7 @@ export class Client implements Doer, AsyncDisposable {
   claim(event: WarifuEvent, options?: ClaimOptions): Promise<Claim> {
     return this.#gate.call("claim", options, async (scope) => {
       const attempt = attemptOf(options);
-      const claim = await this.#claims.claimOrRecover(scope, event, attempt, options?.recovery);
+      const claim = await this.#claims.claimOrRecover(scope, event, attempt, options);
       if (!(claim instanceof Failure) && claim.decision === "UNPROTECTED" && claim.grant !== undefined) {
         this.#claims.failures.startExpiry(claim.grant, attempt.leaseMs);
       }
@@ -140,7 +142,8 @@ export class Client implements Doer, AsyncDisposable {
    *
    * @throws The handler's own error, or a `WarifuError`. Nack the message. If `applied` is set, the handler finished
    *   but its outcome may not be stored. The exception is INVALID with the reason RESULT_OMITTED: the completion was
-   *   invalid, but the event is completed. See {@link Completion}.
+   *   invalid, but the event is completed. See {@link Completion}. IN_DOUBT means that the handler has failed while a
+   *   held `step` is open. Park that message.
    */
   do(event: WarifuEvent, handler: Handler, options?: ClaimOptions): Promise<Result> {
     const claimAndRun = async (scope: Scope): Promise<Try<Result>> => {
@@ -148,16 +151,16 @@ export class Client implements Doer, AsyncDisposable {
       const reporting = loop?.beforeClaim(this.saveFailure);
       if (reporting) await reporting;
       const attempt = attemptOf(options, loop?.gate);
-      const claim = await this.#claims.claimOrRecover(scope, event, attempt, options?.recovery);
+      const claim = await this.#claims.claimOrRecover(scope, event, attempt, options);
       if (claim instanceof Failure) return claim;
       if (loop) loop.found = progressFound.get(claim);
       const tracedHandler = traceHandler(scope, handler);
       if (claim.decision === "GRANTED") {
-        return runGranted(this.#doContext(scope, attempt.generatedId), scope, claim.grant, options, tracedHandler);
+        return runGranted(this.#doContext(scope, attempt.generatedId, event, claim), scope, claim.grant, options, tracedHandler);
       }
       if (claim.decision !== "UNPROTECTED") return claim;
       if (claim.grant !== undefined) {
-        return runUnprotected(this.#doContext(scope, attempt.generatedId), scope, claim.grant, tracedHandler);
+        return runUnprotected(this.#doContext(scope, attempt.generatedId, event, claim), scope, claim.grant, tracedHandler);
       }
       return notAppliedError("do", "UNAVAILABLE");
     };
@@ -258,10 +261,10 @@ export class Client implements Doer, AsyncDisposable {
 
   /**
    * Waits for calls in flight, including `do` handlers, and rejects new calls with CLOSED. To close faster, abort the
-   * calls' signals first. `close` then resends unconfirmed completions, resends unconfirmed releases, and reconciles
-   * unprotected runs. Each of these three steps may take `closeTimeoutMs`. Repeated calls have the same result.
+   * calls' signals first. `close` then resends unconfirmed completions and steps, resends unconfirmed releases, and
+   * reconciles unprotected runs. Each of these three phases may take `closeTimeoutMs`. Repeated calls have the same result.
    *
-   * Await it before you exit. Unconfirmed completions, releases and abandoned attempts are in memory, and do not keep
+   * Await it before you exit. Unconfirmed completions, steps, releases and abandoned attempts are in memory, and do not keep
    * the process alive.
    *
    * @throws WarifuError with the reason NOT_RECONCILED if runs remain, or else NOT_RECORDED if completions remain.
@@ -283,11 +286,12 @@ export class Client implements Doer, AsyncDisposable {
   }
 
   /** Returns the operations that `do` needs. Each has its own deadline and signal, but all are traced under the `do` span. */
-  #doContext(call: Scope, generatedId: boolean): DoContext {
+  #doContext(call: Scope, generatedId: boolean, { digests = [] }: WarifuEvent, claim: Claim): DoContext {
     const span = spanOf(call);
     return {
       runner: this.#runner,
       pending: this.#claims.pending,
+      steps: { pending: this.#claims.steps, digests, found: stepsFound.get(claim), scope: withSpan(span, unbounded) },
       stopping: () => this.#closing !== undefined && call.signal?.aborted === true,
       complete: (scope, grant, prepared) => this.#claims.complete(withSpan(span, scope), grant, prepared),
       extend: (scope, grant, leaseMs) => this.#claims.extend(withSpan(span, scope), grant, leaseMs),

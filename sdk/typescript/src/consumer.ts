@@ -36,7 +36,7 @@ export type { HealthCheck } from "./consumer/health.js";
 export type { Reason } from "./consumer/delivery/state.js";
 export { permanent, unavailable, withService } from "./consumer/handler.js";
 export { withInbox } from "./consumer/inbox-handler.js";
-export type { Attempt, HandlerCall, MessageHandler, MessageRecovery } from "./consumer/handler.js";
+export type { Attempt, HandlerCall, MessageHandler, MessageRecovery, MessageStepRecovery } from "./consumer/handler.js";
 export { header, jsonField, messageId } from "./consumer/event-id.js";
 export type { AsyncIdSource, IdSource } from "./consumer/event-id.js";
 export type { ConsumerOptions, ConsumerStats, LeaseClient } from "./consumer/options.js";

@@ -22,6 +22,7 @@
 
 export type { Transport } from "@connectrpc/connect";
 export type { CallOptions, ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery } from "./api/call.js";
+export type { StepDoubt, StepLookupResult, StepRecovery } from "./api/call.js";
 export { Client, createClient } from "./client.js";
 export { leaseClock } from "./runtime/clock.js";
 export { disposition, dispositionOf } from "./api/disposition.js";
@@ -35,6 +36,9 @@ export { Lease } from "./do/lease-renewal.js";
 export type { Batching, ClientOptions, KeySource, Logger, RetryPolicy } from "./api/options.js";
 export type { FailurePolicy, Policy } from "./api/policy.js";
 export type { NotSettled, Reconciled, Settled, Settlement, UnprotectedStats } from "./api/settlement.js";
+export type { StepContext } from "./steps/attach.js";
+export { step, type StepOptions } from "./steps/step.js";
+export type { AsJSON, Codec, NeedsCodec } from "./steps/value.js";
 export { textOf } from "./encoding/text.js";
 export type { Tracing, TracingOutcome, TracingSpan } from "./tracing/tracing.js";
 export { RejectError, RetryableError, isRetryable, reject, retryable } from "./do/handler-error.js";

@@ -5,8 +5,12 @@ import { WarifuError } from "./api/error.js";
 import type { Applied, AppliedUnprotected, Completion, Duplicate, Grant, Refusal, Stored, WarifuEvent } from "./api/event.js";
 import { findCause, findMark, reject, throwIfError } from "./do/handler-error.js";
 import { messageOf, textOf, utf8 } from "./encoding/text.js";
+import { stepsOf } from "./steps/attach.js";
+import type { Codec } from "./steps/value.js";
 import { invalid } from "./transport/errors.js";
 import { checkText } from "./transport/request.js";
+
+export type { Codec } from "./steps/value.js";
 
 const jsonType = "application/json";
 /** The metadata key that marks a result that could not be encoded as JSON. The SDKs' own keys start with "warifu-". */
@@ -32,14 +36,6 @@ export interface Rejection<E extends Error> {
   encode(error: E): unknown;
   /** Rebuilds the error from the stored value, or throws if it cannot. */
   decode(value: unknown): E;
-}
-
-/** Converts a value that JSON does not preserve, such as a Date, Map or bigint, to one that it does, and back. */
-export interface Codec<T> {
-  /** Returns the value to pass to `JSON.stringify`. If it throws, the event completes without a result. */
-  encode(value: T): unknown;
-  /** Rebuilds the value from what `JSON.parse` returned. If it throws, the duplicate gets NO_RESULT. */
-  decode(stored: unknown): T;
 }
 
 /** Options for `doJSON`. */
@@ -92,6 +88,8 @@ export async function doJSON<T, E extends Error = never>(
   const result = await client.do(
     event,
     async (grant, signal) => {
+      const steps = stepsOf(grant);
+      if (steps) steps.isRejection = (error) => toRejection(rejections, error) !== error;
       try {
         const value = throwIfError(await handler(grant, signal));
         const [completion, problem] = encodeValue(() => (options.codec === undefined ? value : options.codec.encode(value)));

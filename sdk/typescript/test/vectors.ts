@@ -8,6 +8,8 @@ interface Kinds {
   boolean: boolean;
   strings: readonly string[];
   numbers: readonly number[];
+  /** The test must check their fields. */
+  objects: readonly object[];
 }
 
 type Kind = keyof Kinds;

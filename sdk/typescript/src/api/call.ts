@@ -48,11 +48,38 @@ export interface ClaimOptions extends CallOptions {
   readonly traceId?: string | undefined;
   /** Lets `do` and `claim` resolve an event in doubt. `record` ignores it. */
   readonly recovery?: Recovery | undefined;
+  /**
+   * Lookups by the name of a held step. They let `do` and `claim` resolve an event that is in doubt because such steps are
+   * open, under either lease policy. The event stays in doubt unless every open step has one.
+   */
+  readonly stepRecovery?: Readonly<Record<string, StepRecovery>> | undefined;
 }
+
+/** Looks up the effect of an open step. The delay and the lookup follow the rules of {@link Recovery}. */
+export interface StepRecovery extends Pick<Recovery, "delayMs"> {
+  readonly lookup: (doubt: StepDoubt, signal: AbortSignal) => StepLookupResult | Promise<StepLookupResult>;
+}
+
+/** A held step that may or may not have had its effect. */
+export interface StepDoubt extends Doubt {
+  /** The step's name. */
+  readonly step: string;
+  /** The key that the step's function got. */
+  readonly key: string;
+}
+
+/**
+ * If the effect was found, `value` is saved as the step's, and the handler continues after it. For a step with a codec, give
+ * the encoded value. Otherwise the step runs again.
+ */
+export type StepLookupResult = { readonly found: true; readonly value: unknown } | { readonly found: false };
 
 /**
  * Resolves an event in doubt by looking its effect up. The consumer's policy must be HOLD, or the call throws INVALID.
  * For `doJSON`, the lookup must return a JSON body with the content type "application/json".
+ *
+ * It never completes an event that has steps, which stays in doubt if the effect is found. While a step is open, only
+ * `stepRecovery` applies.
  */
 export interface Recovery {
   /**
@@ -94,7 +121,7 @@ export type LookupResult = { readonly found: true; readonly completion?: Complet
  * - Any other error means that the effect is unknown. When the lease expires, the consumer's policy decides whether
  *   the event is granted again or is in doubt.
  *
- * A returned Error counts as thrown, so `.catch(retryable)` works.
+ * A returned Error counts as thrown, so `.catch(retryable)` works. Run each of several effects as a `step`.
  *
  * An error from a nested `do` for another event counts as any other error. So does a framework's `redirect()`, which
  * throws. Call it after `do` returns, or use the HTTP middleware.

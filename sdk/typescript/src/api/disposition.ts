@@ -39,6 +39,7 @@ const deadLetter: Rule = ["DEAD_LETTER", 0];
 /** The action and minimum delay for each kind of error. Kinds that are not listed use `nack`. */
 const byKind: Partial<Record<ErrorKind, Rule>> = {
   INVALID: deadLetter,
+  IN_DOUBT: ["PARK", parkMs],
   UNAUTHENTICATED: awaitFix,
   PERMISSION_DENIED: awaitFix,
   UNKNOWN_CONSUMER: awaitFix,
@@ -78,7 +79,7 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
  * call that the handler made for another event.
  *
  * INVALID gives DEAD_LETTER. UNAUTHENTICATED, PERMISSION_DENIED, UNKNOWN_CONSUMER, REPLY and INTERNAL give a NACK of
- * at least a minute, because an operator must fix them.
+ * at least a minute, because an operator must fix them. IN_DOUBT, which a handler with an open step causes, gives PARK.
  */
 export function dispositionOf(error: unknown, spread = Math.random()): Action {
   const callError = findCause(error, (e) => e instanceof WarifuError);

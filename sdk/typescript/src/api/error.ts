@@ -19,6 +19,8 @@ import type { State } from "./event.js";
  * - RESULT_CONFLICT: this attempt already completed with a different result. The first result is kept.
  * - ATTEMPT_ENDED: this attempt was released, or an operator erased the record. Claim with a new attempt ID.
  * - LEASE_LOST: the abort reason of a handler's signal when its lease is lost. Stop and make no more changes.
+ * - IN_DOUBT: the handler has failed with `cause` while a held step is open. `reason` is STEP_OPEN. Park the message.
+ * - NO_RESULT: a step has finished, but its value is not available. The event is not completed.
  * - REPLY: the response is for a different event, or does not follow the protocol.
  * - INTERNAL: the server hit a bug. Search its log for `requestId`.
  * - CLOSED: the client was closed before the call started.
@@ -38,6 +40,8 @@ export type ErrorKind =
   | "RESULT_CONFLICT"
   | "ATTEMPT_ENDED"
   | "LEASE_LOST"
+  | "IN_DOUBT"
+  | "NO_RESULT"
   | "REPLY"
   | "INTERNAL"
   | "CLOSED"
@@ -56,6 +60,8 @@ const advice: Readonly<Record<ErrorKind, string>> = {
   RESULT_CONFLICT: "this attempt already completed with a different result",
   ATTEMPT_ENDED: "this attempt has ended",
   LEASE_LOST: "lease lost",
+  IN_DOUBT: "the event is in doubt",
+  NO_RESULT: "the step has finished, but its result is not available",
   REPLY: "invalid response",
   INTERNAL: "internal server error",
   CLOSED: "the client is closed",
@@ -73,6 +79,8 @@ export type Op =
   | "policy"
   | "reconcile"
   | "do"
+  | "step"
+  | "save"
   | "journal"
   | "inbox";
 

@@ -200,7 +200,7 @@ export interface Mismatch extends Answer {
 /** It is unknown whether an earlier attempt had its effect. Do not process the event. */
 export interface InDoubt extends Answer {
   readonly decision: "IN_DOUBT";
-  /** What the lookup of the `recovery` option threw, if it failed. */
+  /** What a lookup of the `recovery` or `stepRecovery` option threw, if it failed. */
   readonly cause?: unknown;
   /** How long to wait before retrying, or 0 if unspecified. */
   readonly retryAfterMs: number;
@@ -264,4 +264,15 @@ export interface EventRecord {
   readonly hold: boolean;
   /** The description from the latest grant that had one. */
   readonly description?: Description | undefined;
+  /** The event's steps in the order of their first save, if it has any. A completed event keeps them. */
+  readonly steps?: readonly StepRecord[] | undefined;
+}
+
+/** What an event's record has of one step. */
+export interface StepRecord {
+  readonly name: string;
+  /** STARTED means that the step is held and open, so it may have had its effect. After NO_EFFECT, it may run again. */
+  readonly status: "STARTED" | "FINISHED" | "NO_EFFECT";
+  /** When the step got its status, by the store's clock. */
+  readonly savedAt: Date | undefined;
 }

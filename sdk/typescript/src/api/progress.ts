@@ -4,6 +4,7 @@
  */
 
 import type { ProtectedGrant } from "./event.js";
+import type { StepReport } from "./step-report.js";
 
 /** The progress that a claim accepts. It also accepts only a run that is due. */
 export interface Gate {
@@ -41,6 +42,8 @@ export interface FailedRun {
   readonly note: string;
   /** The attempt had no effect. */
   readonly release: boolean;
+  /** The attempt's unconfirmed steps, which are saved first. */
+  readonly steps?: readonly StepReport[] | undefined;
 }
 
 /** Stores a failure. It rejects if the report should be sent again. */
@@ -54,7 +57,7 @@ export interface LoopCall {
   /** The client sets it if the record has progress. With IN_PROGRESS, the claim was deferred. */
   found: Progress | undefined;
   /** The client sets it if the handler has failed under a gated grant. It leaves the release to the caller's save. */
-  failed: { readonly grant: ProtectedGrant; readonly noEffect: boolean } | undefined;
+  failed: (Pick<FailedRun, "steps"> & { readonly grant: ProtectedGrant; readonly noEffect: boolean }) | undefined;
 }
 
 /**

@@ -1,9 +1,9 @@
 /**
- * The steps of a claim's lifecycle: claim, extend, complete, release and save. Each step goes to the server, or to
+ * The calls of a claim's lifecycle: claim, extend, complete, release and save. Each call goes to the server, or to
  * the journal if the client is failing open. It also updates the local state that decides claims during an outage.
  */
 
-import type { Recovery } from "../api/call.js";
+import type { ClaimOptions } from "../api/call.js";
 import type { Claim, Grant, ProtectedGrant, Stored, UnprotectedGrant, WarifuEvent } from "../api/event.js";
 import type { FailedRun } from "../api/progress.js";
 import { AbandonedAttempts } from "../failure-policy/abandoned-attempts.js";
@@ -16,6 +16,7 @@ import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
+import { PendingSteps } from "../steps/pending.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
 import { type Try, Failure } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, checkClaim, copyEvent } from "../transport/request.js";
@@ -29,6 +30,7 @@ const abandonCloseMinMs = 1000;
 export class ClaimLifecycle {
   readonly calls: LifecycleCalls;
   readonly pending: PendingCompletions;
+  readonly steps: PendingSteps;
   readonly failures: FailureHandler;
   readonly #abandoned: AbandonedAttempts;
   readonly #abandoner: Abandoner;
@@ -39,6 +41,7 @@ export class ClaimLifecycle {
     this.#runner = runner;
     this.#policies = policies;
     this.calls = new LifecycleCalls(runner);
+    this.steps = new PendingSteps(runner, this.calls);
     const claimCalls = new ClaimCalls(runner, (grant, generatedId) => this.releaseUnused(grant, null, generatedId));
     this.#abandoner = claimCalls.abandoner;
     this.pending = new PendingCompletions(runner, (scope, grant, prepared) => this.complete(scope, grant, prepared));
@@ -49,7 +52,7 @@ export class ClaimLifecycle {
 
   /**
    * Validates and sends a claim. It also deals with this client's unfinished calls for the same event: an abandoned
-   * attempt that may still hold the lease, or a completion that the server has not confirmed. During an outage, the
+   * attempt that may still hold the lease, or a completion or steps that the server has not confirmed. During an outage, the
    * consumer's policy decides the claim.
    */
   claim(scope: Scope, event: WarifuEvent, attempt: Attempt, record: PreparedCompletion | undefined): Promise<Try<Claim>> {
@@ -58,14 +61,22 @@ export class ClaimLifecycle {
     const snapshot = copyEvent(event);
     return this.#runner.traced(scope, "claim", snapshot.consumer, (inner) => {
       const traced = withTrace(attempt, spanOf(inner));
-      return this.#abandoned.claim(inner, snapshot, traced, (next) => this.#claimWithPending(inner, snapshot, next, record));
+      const send = (first: Attempt): Promise<Try<Claim>> =>
+        this.#abandoned.claim(inner, snapshot, first, (next) => this.#claimWithPending(inner, snapshot, next, record));
+      if (!this.steps.has(snapshot.consumer, snapshot.id)) return send(traced);
+      return this.#deliverStepsBeforeClaim(inner, snapshot).then((unsent) => unsent ?? send({ ...traced, failClosed: true }));
     });
   }
 
-  claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, recovery: Recovery | undefined): Promise<Try<Claim>> {
-    if (recovery === undefined) return this.claim(scope, event, attempt, undefined);
+  async #deliverStepsBeforeClaim(scope: Scope, { consumer, id }: WarifuEvent): Promise<Failure | undefined> {
+    const failure = this.#runner.checkBreaker() ?? (await this.steps.deliver(scope, consumer, id));
+    return failure && Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
+  }
+
+  claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, options: ClaimOptions | undefined): Promise<Try<Claim>> {
+    if (options?.recovery === undefined && options?.stepRecovery === undefined) return this.claim(scope, event, attempt, undefined);
     const context = { policies: this.#policies, claim: this.claim.bind(this) };
-    return claimWithRecovery(context, scope, event, attempt, recovery);
+    return claimWithRecovery(context, scope, event, attempt, options);
   }
 
   #claimWithPending(
@@ -103,13 +114,15 @@ export class ClaimLifecycle {
       if (failure === undefined) this.#abandoner.released(grant);
       return failure;
     }
-    const failure = await this.calls.release(scope, grant);
+    const unsent = this.steps.has(grant.consumer, grant.eventId) && (await this.steps.deliver(scope, grant.consumer, grant.eventId));
+    const failure = unsent || (await this.calls.release(scope, grant));
     this.#noteRelease(grant, failure);
     return failure;
   }
 
   async #save(scope: Scope, grant: ProtectedGrant, failed: FailedRun): Promise<Failure | undefined> {
-    const failure = await this.calls.save(scope, grant, failed);
+    const unsent = failed.steps?.length ? await this.steps.sendCarried(scope, grant, failed.steps) : undefined;
+    const failure = unsent ?? (await this.calls.save(scope, grant, failed));
     if (failed.release) this.#noteRelease(grant, failure);
     return failure;
   }
@@ -145,12 +158,12 @@ export class ClaimLifecycle {
     return failure;
   }
 
-  /** Sends pending completions, abandoned attempts and releases, and reconciles the journal. See `Client.close`. */
+  /** Sends pending completions, steps, abandoned attempts and releases, and reconciles the journal. See `Client.close`. */
   async close(): Promise<void> {
     this.#runner.closing.abort();
     const { closeTimeoutMs } = this.#runner.config;
     const untilMs = leaseClock() + closeTimeoutMs;
-    const unrecorded = await this.pending.close();
+    const [unrecorded] = await Promise.all([this.pending.close(), this.steps.close()]);
     await this.#runner.idle(); // a late grant is abandoned in the background
     await this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs)));
     await this.#runner.idle(); // an attempt's fallback may queue a release

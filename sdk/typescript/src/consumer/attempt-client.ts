@@ -3,6 +3,7 @@
 import type { ClaimOptions, Handler } from "../api/call.js";
 import type { Grant, Result, WarifuEvent } from "../api/event.js";
 import { type Gate, type LoopCall, loopCallKey, noProgress, type Save } from "../api/progress.js";
+import { attachSteps, stepsOf } from "../steps/attach.js";
 import type { AttemptProgress } from "./attempt-progress.js";
 import { type CarriedCompletion, completionOf, sendCompletion } from "./carried-completion.js";
 import { keyOf } from "./finished-runs.js";
@@ -50,7 +51,7 @@ export class AttemptClient {
       result = await client.do(event, (grant, lease) => this.#underGrant(event, grant, lease, run), gated);
     } finally {
       const { save, failed, found = noProgress } = call;
-      if (save && failed) await progress.noteFailure(save, failed.grant, found, failed.noEffect);
+      if (save && failed) await progress.noteFailure(save, failed.grant, found, failed.noEffect, failed.steps);
     }
     if (result.decision === "IN_PROGRESS" && call.found) {
       if (call.unreported) throw call.unreported.error; // the record takes that failure for a crash
@@ -81,7 +82,8 @@ export class AttemptClient {
     if (carried?.event === keyOf(event) && grant.attempt > 1) return completionOf(carried); // attempt 1 belongs to a new record
     // A grant describes only the attempt before it. A release of an unused grant can hide an expired lease.
     const mayHideLapse = grant.attempt > 2 && !this.job.ran;
-    const done = (await run(mayHideLapse ? { ...grant, takeover: "LEASE_LAPSED" } : grant, lease)) ?? {};
+    const shown = mayHideLapse ? attachSteps({ ...grant, takeover: "LEASE_LAPSED" }, stepsOf(grant)) : grant;
+    const done = (await run(shown, lease)) ?? {};
     this.#setFinished({ event: keyOf(event), attemptId: grant.attemptId, fence: grant.fence, done });
     return done;
   }

@@ -1,7 +1,7 @@
 /** What one attempt exchanges with the record of its event: the gate, what the claim has found, and the report of a failure. */
 
 import type { ProtectedGrant } from "../api/event.js";
-import type { Gate, Progress, Save } from "../api/progress.js";
+import type { FailedRun, Gate, Progress, Save } from "../api/progress.js";
 import type { ClaimEffect } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { type FailureReport, withSchedule } from "./failure-report.js";
@@ -38,10 +38,10 @@ export class AttemptProgress implements ProgressKeeper {
     if (!this.ended) this.deferred = found;
   }
 
-  async noteFailure(save: Save, grant: ProtectedGrant, found: Progress, noEffect: boolean): Promise<void> {
+  async noteFailure(save: Save, grant: ProtectedGrant, found: Progress, noEffect: boolean, steps?: FailedRun["steps"]): Promise<void> {
     if (!this.ended) this.failed = { ...found, attempt: grant.attempt };
     // The report keeps the record's schedule, unless the effect "save" replaces it.
-    const other = this.#swapReport({ save, grant, failure: { due: 0, giveUp: false, note: found.note, release: noEffect } });
+    const other = this.#swapReport({ save, grant, failure: { due: 0, giveUp: false, note: found.note, release: noEffect, steps } });
     // A wrapping handler has made several claims, or a late one.
     if (other) await send(this.job, other, save).catch(() => undefined);
   }

@@ -17,7 +17,7 @@ import { parkAtCrashes } from "./delivery/claim.js";
 import type { ClaimEffect, Isolation } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { decodeSchedule } from "./delivery/schedule.js";
-import { type Attempt, isUnavailable } from "./handler.js";
+import { type Attempt, isUnavailable, leftStepOpen } from "./handler.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
@@ -51,7 +51,9 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   const looked = (kind === "in-progress" || kind === "undecided") && job.state.schedule.next > Date.now();
   if (!looked) job.cause = cause;
   if (kind === "accepted" && cause !== undefined) job.warn(invalidCompletionLine, { error: cause });
-  if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) job.warn("recovery lookup failed", { error: cause });
+  if (kind === "in-doubt" && "cause" in result && result.cause !== undefined) {
+    job.warn(leftStepOpen(cause) ? "a held step is open, so its event is in doubt" : "recovery lookup failed", { error: cause });
+  }
   const { succeeded, failed } = count(job, result);
   if (failed) job.handlerError = cause;
   job.finished = failed ? undefined : (job.finished ?? job.loop.finished.get(job));

@@ -6,8 +6,9 @@
 
 import { WarifuError } from "../api/error.js";
 import type { Completion, ProtectedGrant, WarifuEvent } from "../api/event.js";
-import { base64Decode, utf8 } from "../encoding/text.js";
+import { utf8 } from "../encoding/text.js";
 import { checkFieldNames, checkValues } from "../transport/completion-types.js";
+import { base64UrlDecode, base64UrlEncode } from "./base64-url.js";
 import { textOf } from "./finished-runs.js";
 import type { Identified } from "./identity.js";
 import { stranger } from "./qualified-record.js";
@@ -61,8 +62,7 @@ export function encodeCompletion(carried: CarriedCompletion | undefined, withBod
   if (contentType) fields.set("type", contentType);
   for (const name of Object.keys(metadata ?? {}).sort()) fields.set(`meta.${name}`, metadata?.[name] ?? "");
   if (valid && carried.omitted !== true && bytes.length <= (withBody ? resultBytesMax : 0)) {
-    const binary = Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
-    fields.set("result", btoa(binary).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", ""));
+    fields.set("result", base64UrlEncode(bytes));
   }
   return `&${fields.toString()}`;
 }
@@ -71,12 +71,12 @@ export function encodeCompletion(carried: CarriedCompletion | undefined, withBod
 export function decodeCompletion(header: string): CarriedCompletion | undefined {
   const fields = new URLSearchParams(header);
   const [, attemptId, fence = "", outcome] = /^([\da-f-]{36})\.([1-9]\d{0,18})\.(SUCCEEDED|REJECTED)$/i.exec(fields.get("done") ?? "") ?? [];
-  const result = fields.get("result") ?? "";
-  if (attemptId === undefined || !/^[\w-]*$/.test(result) || result.length % 4 === 1) return undefined;
+  const body = base64UrlDecode(fields.get("result") ?? "");
+  if (attemptId === undefined || body === undefined) return undefined;
   const named = [...fields].filter(([name]) => name.startsWith("meta."));
   const done: Completion = {
     outcome: outcome === "REJECTED" ? outcome : "SUCCEEDED",
-    body: base64Decode(result.replaceAll("-", "+").replaceAll("_", "/")),
+    body,
     contentType: fields.get("type") ?? "",
     metadata: Object.fromEntries(named.map(([name, value]) => [name.slice("meta.".length), value])),
   };

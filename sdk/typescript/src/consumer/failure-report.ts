@@ -5,6 +5,7 @@
 
 import type { ProtectedGrant } from "../api/event.js";
 import type { FailedRun, Save } from "../api/progress.js";
+import { decodeSteps, stepFields } from "./carried-steps.js";
 import { encodeSchedule, type Schedule } from "./delivery/schedule.js";
 import { stranger } from "./qualified-record.js";
 
@@ -22,11 +23,12 @@ export function withSchedule(report: FailureReport, schedule: Schedule, giveUp: 
 }
 
 /** Returns the text to append to the identity header. sdk/vectors/README.md defines it. */
-export function encodeReport(report: FailureReport | undefined): string {
+export function encodeReport(report: FailureReport | undefined, withResults: boolean): string {
   if (report === undefined) return "";
   const { grant: { consumer, eventId, attemptId, fence }, failure } = report;
   const failed = [attemptId, fence, failure.release ? "NONE" : "UNKNOWN"].join(".");
-  return `&${new URLSearchParams({ failed, "failed-of": `${consumer} ${eventId}` }).toString()}`;
+  const fields = [["failed", failed], ["failed-of", `${consumer} ${eventId}`], ...stepFields(failure.steps ?? [], withResults)];
+  return `&${new URLSearchParams(fields).toString()}`;
 }
 
 /** Returns undefined unless the header has a valid report. Its schedule is that of the same header. */
@@ -36,5 +38,6 @@ export function decodeReport(header: string, schedule: Schedule): FailureReport 
   if (attemptId === undefined) return undefined;
   const [consumer = "", ...words] = (fields.get("failed-of") ?? "").split(" ");
   const grant = { ...stranger, consumer, eventId: words.join(" "), attemptId, fence: BigInt(fence) };
-  return withSchedule({ grant, failure: { due: 0, giveUp: false, note: "", release: effect === "NONE" } }, schedule, false);
+  const failure = { due: 0, giveUp: false, note: "", release: effect === "NONE", steps: decodeSteps(fields) };
+  return withSchedule({ grant, failure }, schedule, false);
 }

@@ -101,7 +101,7 @@ function newHeaders(job: Job): Headers {
   if (due === 0) return headers;
   const retryAt = String(Math.round(due));
   const completion = encodeCompletion(job.finished ?? job.carried, job.state.copy.headers === "all");
-  const report = encodeReport(job.unreported);
+  const report = encodeReport(job.unreported, job.state.copy.headers === "all");
   const parked = identity + encodeSchedule(schedule) + encodeSuccessor(job) + completion + report + dueField + retryAt;
   return { ...headers, [copyHeaders.identity]: parked, [copyHeaders.retryAt]: retryAt };
 }

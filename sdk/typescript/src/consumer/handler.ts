@@ -4,12 +4,13 @@
  */
 
 import { brand } from "../runtime/dual-package.js";
-import type { ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery } from "../api/call.js";
+import type { ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery, StepDoubt, StepLookupResult } from "../api/call.js";
 import type { Client } from "../client.js";
-import { WarifuError } from "../api/error.js";
+import { type ErrorKind, WarifuError } from "../api/error.js";
 import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { completionFrom, findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
+import { stepsOf } from "../steps/attach.js";
 import { isOmittedResultError } from "../transport/sanitize-completion.js";
 import type { Message } from "./broker.js";
 import { recordsOf } from "./bookkeeping.js";
@@ -78,7 +79,7 @@ export function permanent(cause: unknown): RetryableError {
 }
 
 export function isPermanent(error: unknown): boolean {
-  return hasMark(error, PermanentError);
+  return hasMark(error, (e) => e instanceof PermanentError);
 }
 
 class UnavailableError extends Error {
@@ -102,18 +103,30 @@ export function withoutRetryable(error: unknown): unknown {
 }
 
 export function isUnavailable(error: unknown): boolean {
-  return hasMark(error, UnavailableError);
+  return hasMark(error, (e) => e instanceof UnavailableError || isStepOutage(e));
+}
+
+const outageKinds: readonly ErrorKind[] = ["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"];
+
+/** A held step refuses to run while its start cannot be saved. */
+function isStepOutage(error: Error): boolean {
+  return error instanceof WarifuError && (error.op === "step" || error.op === "save") && outageKinds.includes(error.kind);
+}
+
+/** Whether the loop's own call of `client.do`, and not a nested one, has ended with an open step. */
+export function leftStepOpen(error: unknown): boolean {
+  return findCause(error, (e) => e instanceof WarifuError)?.reason === "STEP_OPEN";
 }
 
 /**
- * Whether any cause of `error` is an instance of `type`. `error` may come from the loop's own call of `client.do`.
+ * Whether any cause of `error` matches. `error` may come from the loop's own call of `client.do`.
  * Passing it to `findCause` would then find nothing: `findCause` skips errors that a `do` has thrown, in order to
  * ignore nested calls. `isRetryable` tells that call's error from a nested one that its handler passed on.
  */
-function hasMark(error: unknown, type: new () => Error): boolean {
+function hasMark(error: unknown, matches: (cause: Error) => boolean): boolean {
   if (!(error instanceof Error) || !isRetryable(error)) return false;
   const others: unknown[] = error instanceof AggregateError ? error.errors : [];
-  return [error.cause, ...others].some((cause) => findCause(cause, (e): e is Error => e instanceof type) !== undefined);
+  return [error.cause, ...others].some((cause) => findCause(cause, (e): e is Error => matches(e)) !== undefined);
 }
 
 /**
@@ -121,12 +134,18 @@ function hasMark(error: unknown, type: new () => Error): boolean {
  * errors, the next attempt waits until the lease expires or, under HOLD, until an operator or `options.recovery`
  * resolves the event. A wrapper of the client must pass the options of `do` on, or the loop cannot count crashes.
  *
+ * If the handler fails while a held `step` is open, the loop parks the message as in doubt, and counts no attempt.
+ * `options.stepRecovery` can resolve that.
+ *
  * If synchronous work blocks the event loop until the lease is lost, the loop counts a handler failure.
  */
 export function withService(
   client: Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "claim" | "complete" | "extend" | "release">>,
   handler: (message: Message, grant: Grant, signal: AbortSignal) => ReturnType<Handler>,
-  options: Pick<ClaimOptions, "leaseMs"> & { readonly recovery?: MessageRecovery | undefined } = {},
+  options: Pick<ClaimOptions, "leaseMs"> & {
+    readonly recovery?: MessageRecovery | undefined;
+    readonly stepRecovery?: Readonly<Record<string, MessageStepRecovery>> | undefined;
+  } = {},
 ): MessageHandler {
   const service = { client, handler, finished: new FinishedRuns() };
   if (client.observing) return observingHandler(service);
@@ -149,8 +168,10 @@ export function withService(
         const isLost = call.needsRecord === true && (await hasRecord(client, event, signal)) === false;
         if (isLost) return { outcome: "FAILED", error: new IdentityLostError() };
         const recovery = options.recovery && bindRecovery(call, options.recovery);
+        const stepRecovery = options.stepRecovery &&
+          Object.fromEntries(Object.entries(options.stepRecovery).map(([name, each]) => [name, bindRecovery(call, each)]));
         const doer = supervisor.adapt?.(client, service.finished.has(event)) ?? client;
-        const result = await doer.do(event, run, { ...options, recovery, signal });
+        const result = await doer.do(event, run, { ...options, recovery, stepRecovery, signal });
         if (result.decision === "GRANTED" || result.decision === "DUPLICATE") service.finished.remove(event);
         return "cause" in result ? { outcome: result.decision, cause: result.cause } : { outcome: result.decision };
       } catch (error) {
@@ -177,6 +198,7 @@ function observingHandler({ client, handler }: Service): MessageHandler {
         call.granted();
         const work: Work<Completion> = (active, started) => {
           started();
+          cancelStepsWith(grant, active);
           return completionOf(() => handler(call.message, grant, active));
         };
         return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
@@ -213,6 +235,7 @@ async function runGranted(
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
+      cancelStepsWith(grant, signal);
       const completion = await completionOf(() => handler(message, grant, signal));
       finished.put(event, grant, completion);
       return completion;
@@ -225,6 +248,12 @@ async function runGranted(
   }
 }
 
+/** The handler's signal also aborts at its timeout, which `do` does not know. */
+function cancelStepsWith(grant: Grant, signal: AbortSignal): void {
+  const steps = stepsOf(grant);
+  if (steps) steps.signal = signal;
+}
+
 /** What happened inside one call of `client.do`. */
 interface RunState {
   failed?: boolean;
@@ -234,6 +263,8 @@ interface RunState {
 function failedAttempt(error: unknown, state: RunState, supervisor: Supervisor): Attempt {
   // The event is completed. If the handler threw this error, it is about another event.
   if (state.failed !== true && isOmittedResultError(error)) return { outcome: error.applied ? "GRANTED" : "DUPLICATE", cause: error };
+  // Only a lookup or an operator can go on, so the run does not count.
+  if (leftStepOpen(error)) return { outcome: "IN_DOUBT", cause: error };
   // A lost lease means an outage, and is no failure of the message. HOLD_MAX and BLOCKED are no outage: a handler that
   // always takes too long would otherwise be retried for ever.
   if (state.leaseLost?.reason === "") return { outcome: "UNDECIDED", error: state.leaseLost };
@@ -248,7 +279,15 @@ export interface MessageRecovery extends Pick<Recovery, "delayMs"> {
   readonly lookup: (doubt: Doubt, signal: AbortSignal, message: Message) => LookupResult | Promise<LookupResult>;
 }
 
-function bindRecovery(call: HandlerCall, recovery: MessageRecovery): Recovery {
+/** The same for the lookup of a held step. */
+export interface MessageStepRecovery extends Pick<Recovery, "delayMs"> {
+  readonly lookup: (doubt: StepDoubt, signal: AbortSignal, message: Message) => StepLookupResult | Promise<StepLookupResult>;
+}
+
+function bindRecovery<D, R>(
+  call: HandlerCall,
+  recovery: { readonly delayMs: number; readonly lookup: (doubt: D, signal: AbortSignal, message: Message) => R | Promise<R> },
+): { readonly delayMs: number; readonly lookup: (doubt: D, signal: AbortSignal) => Promise<R> } {
   return {
     delayMs: recovery.delayMs,
     lookup: async (doubt, signal) => {

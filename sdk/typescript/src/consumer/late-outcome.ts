@@ -3,6 +3,7 @@
 import type { Completion, Grant } from "../api/event.js";
 import type { Client } from "../client.js";
 import { findMark } from "../do/handler-error.js";
+import { stepsOf } from "../steps/attach.js";
 import { bookkeepingTimeoutMs } from "./bookkeeping.js";
 import { resend } from "./resend.js";
 
@@ -17,8 +18,9 @@ export async function reportLateOutcome(
   try {
     completion = await working;
   } catch (error) {
+    const noEffect = findMark(error) !== undefined && stepsOf(grant)?.unknown !== true;
     // If the release fails, the lease expires as after any other error.
-    if (findMark(error) !== undefined) await resend(grant, async () => client.release?.(grant, limit)).catch(() => undefined);
+    if (noEffect) await resend(grant, async () => client.release?.(grant, limit)).catch(() => undefined);
     return;
   }
   const { complete } = client;

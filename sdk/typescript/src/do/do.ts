@@ -10,6 +10,7 @@ import { checkOnRead, forwardAbort } from "../runtime/abort.js";
 import { type Scope, abortFailure, deadlineOnly } from "../runtime/call-scope.js";
 import { backoff, leaseClock, sleep } from "../runtime/clock.js";
 import { keepAlive } from "../runtime/workerd.js";
+import { type StepSetting, StepRun, openStepError } from "../steps/run.js";
 import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { RejectError, completionFrom, findMark, scopeError } from "./handler-error.js";
@@ -38,6 +39,7 @@ export function nextRoundDelay(round: number, jitter: number, retryAfterMs: numb
 export interface DoContext {
   readonly runner: CallRunner;
   readonly pending: PendingCompletions;
+  readonly steps: StepSetting;
   /** Whether the caller has both aborted the call and closed the client. */
   stopping(): boolean;
   complete(scope: Scope, grant: ProtectedGrant, prepared: PreparedCompletion): Promise<Try<CompleteResult>>;
@@ -53,17 +55,18 @@ type HandlerOutcome =
   | { readonly effect: "nothing"; readonly error: unknown }
   | { readonly effect: "unknown"; readonly error: unknown };
 
-export async function callHandler(
-  handler: Handler,
-  grant: ProtectedGrant | UnprotectedGrant,
-  signal: AbortSignal,
-): Promise<HandlerOutcome> {
+/** The effect "nothing" allows for steps that have finished. */
+export async function callHandler(handler: Handler, grant: Grant, steps: StepRun): Promise<HandlerOutcome> {
   try {
-    return { effect: "completed", completion: completionFrom(await handler(grant, signal)) };
+    const completion = completionFrom(await handler(grant, steps.signal));
+    steps.end(true);
+    return { effect: "completed", completion };
   } catch (error) {
     const mark = findMark(error);
+    steps.end(mark instanceof RejectError);
+    if (steps.running) await steps.drain();
     if (mark instanceof RejectError) return { effect: "completed", completion: mark.completion };
-    return { effect: mark === undefined ? "unknown" : "nothing", error };
+    return { effect: mark === undefined || steps.unknown ? "unknown" : "nothing", error };
   }
 }
 
@@ -82,7 +85,8 @@ export async function runGranted(
     await context.releaseUnused(grant);
     throw lateGrantError(scope);
   }
-  const result = await callHandler(handler, grant, renewer.signal);
+  const steps = new StepRun(grant, renewer.signal, context.steps, renewer);
+  const result = await callHandler(handler, grant, steps);
   if (result.effect === "completed") {
     const store = (prepared: PreparedCompletion): Promise<Applied> => completeWithinLease(context, renewer.grant, prepared);
     return renewer.complete(() => storeCompletion(context, grant, result.completion, store));
@@ -90,9 +94,11 @@ export async function runGranted(
   await renewer.stop();
   const noEffect = result.effect === "nothing";
   const loop = loopCallOf(options);
-  if (loop?.gate) loop.failed = { grant, noEffect }; // its save releases the grant, in one write with the schedule
+  // The loop's save releases the grant, in one write with the schedule.
+  if (loop?.gate) loop.failed = { grant, noEffect, steps: steps.unconfirmed };
   else if (noEffect) await context.releaseUnused(grant);
-  throw scopeError(result.error, noEffect);
+  const [error, open] = [scopeError(result.error, noEffect), steps.first("OPEN")];
+  throw open === undefined ? error : openStepError(open, error);
 }
 
 /** Passes a handler's completion to the `store` callback. If it is invalid, stores only its outcome and then throws. */
@@ -130,7 +136,8 @@ export async function runUnprotected(
   const controller = new AbortController(); // forwards the caller's abort only while the handler runs
   const unsubscribe = forwardAbort(scope.signal, controller);
   checkOnRead(controller.signal, () => scope.signal?.aborted);
-  const result = await keepAlive(callHandler(handler, grant, controller.signal), () => context.endUnknown(grant));
+  const steps = new StepRun(grant, controller.signal, context.steps);
+  const result = await keepAlive(callHandler(handler, grant, steps), () => context.endUnknown(grant));
   unsubscribe();
   if (result.effect === "completed") {
     return storeCompletion<AppliedUnprotected>(context, grant, result.completion, async (prepared) => {
@@ -141,8 +148,9 @@ export async function runUnprotected(
       throw stored.error();
     });
   }
-  const releaseFailure = result.effect === "nothing" ? await context.releaseUnused(grant) : undefined;
-  if (result.effect === "unknown" || releaseFailure !== undefined) context.endUnknown(grant);
+  // No record has the finished steps, so the journal must keep their run.
+  const unused = result.effect === "nothing" && steps.first("FINISHED") === undefined;
+  if (!unused || (await context.releaseUnused(grant)) !== undefined) context.endUnknown(grant);
   throw scopeError(result.error, result.effect === "nothing");
 }
 

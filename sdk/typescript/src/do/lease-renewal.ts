@@ -111,6 +111,11 @@ export class LeaseRenewer {
     return send();
   }
 
+  /** Gives the lease up, because another call has found it stale. */
+  loseTo(cause: unknown): void {
+    if (!this.#handlerEnded) this.#lose("", cause);
+  }
+
   #endHandler(): void {
     this.#handlerEnded = true;
     this.#unsubscribe();

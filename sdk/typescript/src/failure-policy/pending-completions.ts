@@ -7,6 +7,7 @@
 import type { WarifuError } from "../api/error.js";
 import type { Claim, ProtectedGrant, WarifuEvent } from "../api/event.js";
 import type { FailedRun } from "../api/progress.js";
+import { sizeOfSteps } from "../api/step-report.js";
 import { eventKey } from "../encoding/map-key.js";
 import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
@@ -109,7 +110,7 @@ export class PendingCompletions {
     const shrink = full.message.result.length > 0 && this.#bytes + full.bytes > bytesMax / 2;
     const sent = shrink ? await encodeCompletion(full.stored, true) : full;
     const prepared = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // keeps no unsent body alive
-    const bytes = entryBytes + estimateSize(grant.consumer, grant.eventId) + prepared.bytes;
+    const bytes = entryBytes + estimateSize(grant.consumer, grant.eventId) + prepared.bytes + sizeOfSteps(failed?.steps);
     if (this.#bytes + bytes > bytesMax) {
       this.#drop(grant, "too many are pending");
       return;

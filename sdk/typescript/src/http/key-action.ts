@@ -104,7 +104,10 @@ export function fail(request: object, error: unknown): boolean {
   return run !== undefined;
 }
 
-/** Returns the request's grant, which includes the fencing token, or undefined if the request has no idempotency key. */
+/**
+ * Returns the request's grant, or undefined if the request has no idempotency key. It includes the fencing token, and
+ * `step` accepts it unless the backend is transactional.
+ */
 export function grantOf(request: object): Grant | undefined {
   return runs.get(request)?.grant;
 }

@@ -14,7 +14,7 @@ export interface Delivery {
   readonly sender: string;
   readonly request: RequestView;
   readonly body: Uint8Array;
-  /** The grant, which holds the fencing token. */
+  /** The grant, which holds the fencing token. Pass it to `step`. */
   readonly grant: Grant;
 }
 

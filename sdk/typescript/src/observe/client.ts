@@ -12,6 +12,7 @@ import { scopeError } from "../do/handler-error.js";
 import { forwardAbort } from "../runtime/abort.js";
 import { type Scope, scopeOf } from "../runtime/call-scope.js";
 import { brand } from "../runtime/dual-package.js";
+import { StepRun } from "../steps/run.js";
 import { spanOf, traced, traceHandler, withTrace } from "../tracing/tracing.js";
 import { invalid } from "../transport/errors.js";
 import { attemptOf, checkClaim, copyEvent, withId } from "../transport/request.js";
@@ -81,7 +82,8 @@ export class ObservingClient extends Client {
       const observation = observationOf(event, options, scope);
       const controller = new AbortController(); // forwards the caller's abort only while the handler runs
       const unsubscribe = forwardAbort(scope.signal, controller);
-      const result = await callHandler(traceHandler(scope, handler), observation.grant, controller.signal);
+      const steps = new StepRun(observation.grant, controller.signal);
+      const result = await callHandler(traceHandler(scope, handler), observation.grant, steps);
       unsubscribe();
       if (result.effect !== "completed") throw scopeError(result.error, result.effect === "nothing");
       return { decision: "UNPROTECTED", accepted: true, stored: await this.#report(observation, result.completion) };

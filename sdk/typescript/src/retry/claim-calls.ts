@@ -9,6 +9,7 @@ import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, itemsOf } from "../transport/errors.js";
 import { type Attempt, type PreparedCompletion, claimRequest, sizeOfClaim } from "../transport/request.js";
 import { doubts, readClaim } from "../transport/response.js";
+import { stepsFound } from "../transport/step-messages.js";
 import type { CallRunner } from "./retry.js";
 
 interface Item {
@@ -75,7 +76,7 @@ export class ClaimCalls {
   }
 
   /**
-   * Repeats a duplicate's claim unbatched, to get a result body that did not fit in the batch response. If that fails,
+   * Repeats a claim unbatched, to get the event's or a step's result, which did not fit in the batch response. If that fails,
    * returns `partial`, the response without the body. Returns a grant if the record has expired or was deleted in the
    * meantime.
    */
@@ -86,10 +87,10 @@ export class ClaimCalls {
     record: PreparedCompletion | undefined,
     partial: Claim,
   ): Promise<Claim> {
-    const closed: Attempt = { ...attempt, failClosed: true, sends: 0 }; // a completed event must not run unprotected
+    const closed: Attempt = { ...attempt, failClosed: true, sends: 0 }; // an event that has run must not run unprotected
     const full = await this.#claimUnbatched(scope, { event, attempt: closed, record });
     if (!(full instanceof Failure) && (full.decision === "DUPLICATE" || full.decision === "GRANTED")) return full;
-    this.abandonIfGranted({ event, attempt: closed, record }, full, false, true);
+    if (partial.decision !== "GRANTED") this.abandonIfGranted({ event, attempt: closed, record }, full, false, true);
     const error = full instanceof Failure ? full.error() : undefined;
     this.#runner.config.logger.warn("warifu: cannot fetch a stored result", { consumer: event.consumer, error });
     return partial;
@@ -123,9 +124,11 @@ function isUnusedGrant(claim: Try<Claim>): boolean {
   return !(claim instanceof Failure) && claim.decision === "GRANTED" && !claim.grant.recorded;
 }
 
-/** Reports whether a duplicate's body was omitted because the batch response was too large. */
+/** Reports whether a duplicate's body or a step's result was omitted because the batch response was too large. */
 export function isResultOmitted(claim: Try<Claim>): claim is Claim {
-  return !(claim instanceof Failure) && claim.decision === "DUPLICATE" && claim.stored.omitted === "BATCH_BUDGET";
+  if (claim instanceof Failure) return false;
+  if (claim.decision === "DUPLICATE") return claim.stored.omitted === "BATCH_BUDGET";
+  return stepsFound.get(claim)?.steps.some(({ omitted }) => omitted === "BATCH_BUDGET") === true;
 }
 
 function read(item: Item, { reply, sentAtMs }: TimedResponse<ClaimResponse>): Try<Claim> {

@@ -3,15 +3,19 @@
 import type { Op } from "../api/error.js";
 import type { EventRecord, Grant, ProtectedGrant, Stored } from "../api/event.js";
 import type { FailedRun } from "../api/progress.js";
+import { type StepReport, sizeOfSteps } from "../api/step-report.js";
 import { Batcher } from "../batch/batch.js";
 import { utf8 } from "../encoding/text.js";
 import { durationOf } from "../encoding/time.js";
-import type { CompleteResponse, ExtendAnswer } from "../gen/warifu/v1/claim_wire.js";
+import type { CompleteResponse, ExtendAnswer, SaveAnswer } from "../gen/warifu/v1/claim_wire.js";
 import type { Scope } from "../runtime/call-scope.js";
 import { type Try, Failure, invalid, itemsOf } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { checkMs, checkNames, checkText, estimateSize, sendOmittingLargeResult } from "../transport/request.js";
-import { checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease, readSave } from "../transport/response.js";
+import {
+  checkVersion, dateOf, readComplete, readExtend, readLookup, readRelease, readSave, readSaveAnswer,
+} from "../transport/response.js";
+import { stepMessage } from "../transport/step-messages.js";
 import type { CallRunner } from "./retry.js";
 import { hedge } from "./hedge.js";
 
@@ -35,7 +39,13 @@ interface ExtendItem {
   readonly leaseMs: number | undefined;
 }
 
+interface StepsItem {
+  readonly grant: ProtectedGrant;
+  readonly reports: readonly StepReport[];
+}
+
 export class LifecycleCalls {
+  readonly #stepSaves: Batcher<StepsItem, SaveAnswer, undefined>;
   readonly #completes: Batcher<CompleteItem, CompleteResponse, CompleteResult>;
   readonly #extends: Batcher<ExtendItem, ExtendAnswer, ProtectedGrant>;
   /** It has its own senders, so that short leases do not wait for requests that are not hedged. */
@@ -55,6 +65,7 @@ export class LifecycleCalls {
       read: ({ grant, prepared }, { reply }) =>
         readComplete(grant, reply) ?? { stored: prepared.stored, expiresAt: dateOf(reply.expiresAt) },
     });
+    this.#stepSaves = stepsBatcher(runner);
     this.#extends = extendBatcher(runner, 0);
     this.#shortExtends = extendBatcher(runner, renewalHedgeMs);
   }
@@ -91,10 +102,18 @@ export class LifecycleCalls {
     return this.#runner.traced(scope, "release", grant.consumer, async (inner) => {
       const reply = await this.#runner.callUnbatched(inner, "release", (options) => {
         const failure = { dueIn: durationOf(Math.max(due - Date.now(), 0)), giveUp, note: utf8(note), release };
-        return this.#runner.rpc.save({ items: [{ ...grantFields(grant), failure }] }, options);
+        return this.#runner.rpc.save({ items: [{ ...grantFields(grant), failure, steps: [] }] }, options);
       });
       return reply instanceof Failure ? reply : readSave(grant, reply);
     });
+  }
+
+  /** Saves reports of steps, in a request that other grants share. */
+  saveSteps(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined> {
+    const failure = checkGrant("save", grant);
+    if (failure !== undefined) return Promise.resolve(failure);
+    const bytes = sizeOfGrant(grant) + sizeOfSteps(reports);
+    return this.#runner.traced(scope, "save", grant.consumer, (inner) => this.#stepSaves.do(inner, { grant, reports }, bytes));
   }
 
   async lookup(scope: Scope, consumer: string, eventId: string): Promise<Try<EventRecord>> {
@@ -127,6 +146,19 @@ function extendBatcher(runner: CallRunner, hedgeMs: number): Batcher<ExtendItem,
       return itemsOf<ExtendAnswer>("extend", reply.results);
     },
     read: ({ grant }, { reply, sentAtMs }) => readExtend(grant, reply, sentAtMs),
+  });
+}
+
+function stepsBatcher(runner: CallRunner): Batcher<StepsItem, SaveAnswer, undefined> {
+  return new Batcher(runner, {
+    op: "save",
+    send: async (items, options) => {
+      const request = { items: items.map((i) => ({ ...grantFields(i.grant), steps: i.reports.map(stepMessage) })) };
+      const reply = await runner.rpc.save(request, options);
+      if (checkVersion("save", reply.protocolVersion) !== undefined) throw new Error("wrong protocol version");
+      return itemsOf<SaveAnswer>("save", reply.results);
+    },
+    read: ({ grant }, { reply }) => readSaveAnswer("save", grant, reply),
   });
 }
 

@@ -52,3 +52,10 @@ export function waitUnlessAborted(work: Promise<unknown>, signal: AbortSignal | 
     void work.then(() => resolve(true), reject).finally(onAbort(signal, () => resolve(false)));
   });
 }
+
+/** Waits for `work`, but for at most `ms`, and only until the signal aborts. */
+export async function waitAtMost(work: Promise<unknown>, ms: number, signal?: AbortSignal): Promise<void> {
+  const limit = deadline(ms, signal);
+  await waitUnlessAborted(work, limit.signal);
+  limit.clear();
+}

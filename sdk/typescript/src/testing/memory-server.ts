@@ -17,6 +17,7 @@ import { inDoubt } from "./rules/claims.js";
 import { forgotten, resolvedDone, resolvedRetry } from "./rules/operator-actions.js";
 import { type Entry, type Found, type Micros, type StoredResult, effectiveState, overdue } from "./rules/record.js";
 import { serviceOf } from "./service.js";
+import { StepCrashes } from "./step-crashes.js";
 import { Store } from "./store.js";
 
 /** Options for `createMemoryServer`. */
@@ -42,6 +43,7 @@ export interface MemoryServerOptions {
  * const outage = server.storeOutage(); // the server is up, but its store is down
  * server.restart();                    // acknowledged writes survive a restart
  * server.crash();                      // and a crash
+ * server.crashAfterStep("charge");     // cuts a handler off after that step
  *
  * server.clock.advance(31_000);        // leases expire
  * server.resolveDone("billing", "42"); // resolves an in-doubt event as an operator would
@@ -66,6 +68,7 @@ export class MemoryServer extends Link {
   private readonly store: Store;
   private readonly policies = new Map<string, ActivePolicy>();
   private readonly outages: Fault[] = [];
+  private readonly crashes = new StepCrashes();
   private readonly findings = new Map<string, string>();
   private running: Running & { readonly end: (crashed: boolean) => void };
 
@@ -118,9 +121,20 @@ export class MemoryServer extends Link {
     return outage;
   }
 
-  /** Ends all faults on this link and all store outages. */
+  /**
+   * Makes the next handler that finishes the named step lose its grant, as if its worker had died. The step's result is
+   * saved, and nothing after it. The step throws LEASE_LOST, and later steps do not run.
+   *
+   * The lease is left to expire. Advance `clock` past it, and deliver the event again.
+   */
+  crashAfterStep(name: string): Fault {
+    return this.crashes.plan(name);
+  }
+
+  /** Ends all faults on this link, all store outages, and all crashes that have not happened yet. */
   override heal(): void {
     super.heal();
+    this.crashes.heal();
     for (const outage of this.outages.splice(0)) outage.end();
   }
 
@@ -151,15 +165,17 @@ export class MemoryServer extends Link {
 
   /**
    * Resolves an in-doubt event as completed, as an operator would. Duplicates then receive `done`. Like
-   * `resolveRetry` and `forget`, it throws if the event's state does not allow the operation.
+   * `resolveRetry` and `forget`, it throws if the event's state does not allow the operation. While a step is open, it
+   * needs `skipSteps`, because the later steps then never run.
    */
-  resolveDone(consumer: string, eventId: string, done: Completion = {}): void {
-    this.applyAction("resolve", consumer, eventId, (found, now) => resolvedDone(found, storedResultOf(done), now));
+  resolveDone(consumer: string, eventId: string, done: Completion = {}, options: { readonly skipSteps?: boolean } = {}): void {
+    const skipSteps = options.skipSteps === true;
+    this.applyAction("resolve", consumer, eventId, (found, now) => resolvedDone(found, storedResultOf(done), now, skipSteps));
   }
 
   /**
    * Resolves an unfinished event as having had no effect, as an operator would. This clears its crashes and its retry
-   * schedule, so the next claim is granted.
+   * schedule, so the next claim is granted. Open steps run again, and finished ones do not.
    */
   resolveRetry(consumer: string, eventId: string): void {
     this.applyAction("resolve", consumer, eventId, resolvedRetry);
@@ -207,6 +223,7 @@ export class MemoryServer extends Link {
       apiKey: this.apiKey,
       clock: this.time,
       store: this.store,
+      crashes: this.crashes,
       policy: (consumer) => this.policyOf(consumer),
       stopping: stopping.signal,
       finding: (run) => this.finding(run),

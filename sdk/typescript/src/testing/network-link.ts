@@ -11,8 +11,8 @@ import { useConnect } from "../transport/rpc.js";
 /**
  * An operation that clients send. One request carries up to 500 concurrent claims, completions or extensions, and a
  * fault affects all of them. "claim" includes `record`, and "extend" includes the lease renewals of `do`. Clients
- * send "policy" and "reconcile" in the background. "save" is the consumer loop's report of a failed attempt. It can
- * release the grant, so a fault on "release" affects it too.
+ * send "policy" and "reconcile" in the background. "save" is a save of steps, or the consumer loop's report of a failed
+ * attempt. That report can release the grant, so a fault on "release" affects saves too.
  */
 export type Call = "claim" | "complete" | "extend" | "release" | "save" | "lookup" | "policy" | "reconcile";
 

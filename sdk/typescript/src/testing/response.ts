@@ -8,7 +8,7 @@ import { type Standing, holdsBack, reported, standingOf } from "./rules/progress
 import { type Entry, type Found, type Micros, type StoredResult, effectiveState, expired } from "./rules/record.js";
 import type { Reply } from "./rules/transitions.js";
 import {
-  Decision, OnLeaseLoss, OnTooOld, OnUnavailable, Outcome, ResultOmitted, State, Status, Takeover,
+  Decision, OnLeaseLoss, OnTooOld, OnUnavailable, Outcome, ResultOmitted, State, Status, StepSource, StepStatus, Takeover,
 } from "../gen/warifu/v1/claim_pb.js";
 
 export const protocolVersion = 1;
@@ -40,7 +40,7 @@ export function claimReply(
       const times = recorded ? {} : { leaseRemaining: duration(answer.lease), ...late };
       const grant = { fence, attempt, attemptId, recorded, takeover: takeovers[answer.takeover], ...times };
       const progress = answer.standing && { progress: progressOf(answer.standing) };
-      return { ...reply, accepted: recorded, grant, ...progress, ...expiry(answer.expiresAt) };
+      return { ...reply, accepted: recorded, grant, steps: stepsOf(answer.steps), ...progress, ...expiry(answer.expiresAt) };
     }
     case "DUPLICATE": {
       const result = answer.result === undefined ? {} : { result: stored(answer.result, answer.endedAt) };
@@ -57,13 +57,20 @@ export function claimReply(
     }
     case "IN_DOUBT": {
       const doubt = answer.doubt && { doubt: { ...answer.doubt, age: duration(answer.doubt.age) } };
-      return { ...reply, retryAfter: duration(doubtRetryAfter), ...doubt };
+      return { ...reply, retryAfter: duration(doubtRetryAfter), steps: stepsOf(answer.steps), ...doubt };
     }
     case "MISMATCH":
     case "TOO_OLD":
     case "UNPROTECTED":
       return reply;
   }
+}
+
+function stepsOf(steps: Entry["steps"] = []): MessageInitShape<typeof schema.StepSchema>[] {
+  return steps.map(({ name, status, number, result, omitted, source, at }) => ({
+    name, number, result, savedAt: timestamp(at),
+    status: StepStatus[status], resultOmitted: omissions[omitted], source: StepSource[source],
+  }));
 }
 
 function progressOf({ age, dueIn, ...rest }: Standing): MessageInitShape<typeof schema.ProgressSchema> {
@@ -110,6 +117,7 @@ export function recordReply(
     ...(found.result === undefined ? {} : { result: stored(found.result, found.endedAt) }),
     ...visibleProgress(found, now),
     failed: state === "IN_PROGRESS" && reported(found),
+    steps: stepsOf(found.steps),
   };
 }
 

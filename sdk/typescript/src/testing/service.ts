@@ -13,9 +13,12 @@ import { type Answer, type ClaimInput, claim } from "./rules/claims.js";
 import { save } from "./rules/progress.js";
 import { needsFinding, reconcile } from "./rules/reconcile.js";
 import { type Entry, type Micros, effectiveState, expired, live } from "./rules/record.js";
+import { saveSteps } from "./rules/steps.js";
 import { type Reply, abandon, transition } from "./rules/transitions.js";
+import type { StepCrashes } from "./step-crashes.js";
 import type { Store } from "./store.js";
 import { abandonedAttemptOf, checkBatch, checkConsumer, checkEvent, leaseOf, parseClaim, parseCompletion, parseOwner, parseResentClaim, parseSave, resultBytesMax, runOf, waitOf, withinField } from "./validate.js";
+import { parseSteps, tooManySteps } from "./validate-steps.js";
 import {
   BatchClaimRequestSchema, BatchCompleteRequestSchema, ExtendRequestSchema, ReconcileRequestSchema, SaveRequestSchema,
   Evidence, OnUnavailable, Settlement, State,
@@ -25,6 +28,7 @@ export interface ServiceContext {
   readonly apiKey: string;
   readonly clock: ServerClock;
   readonly store: Store;
+  readonly crashes: StepCrashes;
   readonly policy: (consumer: string) => ActivePolicy;
   /** Aborts when the server restarts or crashes. */
   readonly stopping: AbortSignal;
@@ -62,7 +66,7 @@ export function serviceOf(server: ServiceContext): ServiceImpl<typeof ClaimServi
     }),
     release: handle((m: pb.ReleaseRequest) => {
       checkEvent(m);
-      const t = { kind: "RELEASE", ...parseOwner(m) } as const;
+      const t = { kind: "RELEASE", ...ownerOf(server, m) } as const;
       const { reply } = server.store.change(m, (found, now) => transition(found, t, now));
       return { ...ownerAnswer(m, reply), protocolVersion };
     }),
@@ -146,6 +150,14 @@ function claimMany(
     itemOf("claim", i, call, () => {
       if (m.wait !== undefined) throw invalid("wait", "unset in a batch");
       const answer = decide(server, m, requestOf(server, m, call));
+      if (answer.decision === "GRANTED") {
+        const steps = answer.steps?.map((step) => {
+          if (step.result.length > budget) return { ...step, result: new Uint8Array(), omitted: "BATCH_BUDGET" as const };
+          budget -= step.result.length;
+          return step;
+        });
+        return claimReply(m, { ...answer, steps });
+      }
       if (answer.decision !== "DUPLICATE" || answer.result === undefined) return claimReply(m, answer);
       const { result } = answer;
       if (result.body.length > budget) {
@@ -193,7 +205,7 @@ function decide(server: ServiceContext, m: pb.ClaimRequest, input: ClaimInput, h
 
 function completeOne(server: ServiceContext, m: pb.CompleteRequest): Reply {
   checkEvent(m);
-  const owner = parseOwner(m);
+  const owner = ownerOf(server, m);
   const policy = server.policy(m.consumer);
   const size = m.completion?.result.length ?? 0;
   let bytesMax = policy.terms.resultBytesMax;
@@ -204,7 +216,7 @@ function completeOne(server: ServiceContext, m: pb.CompleteRequest): Reply {
 
 function extendOne(server: ServiceContext, m: pb.ExtendItem): ReturnType<typeof extendAnswer> {
   checkEvent(m);
-  const owner = parseOwner(m);
+  const owner = ownerOf(server, m);
   const policy = server.policy(m.consumer);
   const lease = Math.min(leaseOf(m.lease, policy), policy.leaseMax);
   return extendAnswer(m, server.store.change(m, (found, now) => transition(found, { kind: "EXTEND", ...owner, lease }, now)).reply);
@@ -212,8 +224,21 @@ function extendOne(server: ServiceContext, m: pb.ExtendItem): ReturnType<typeof 
 
 function saveOne(server: ServiceContext, m: pb.SaveItem): ReturnType<typeof ownerAnswer> {
   checkEvent(m);
-  const parsed = parseSave(m);
-  return ownerAnswer(m, server.store.change(m, (found, now) => save(found, parsed, now)).reply);
+  const owner = ownerOf(server, m);
+  if (m.failure !== undefined || m.steps.length === 0) {
+    const parsed = { ...parseSave(m), ...owner };
+    return ownerAnswer(m, server.store.change(m, (found, now) => save(found, parsed, now)).reply);
+  }
+  const change = parseSteps(m.steps, "WORKER", server.policy(m.consumer));
+  const { status, state } = server.store.change(m, (found, now) => saveSteps(found, owner, change, now));
+  if (status === "TOO_MANY_STEPS") throw tooManySteps("steps");
+  const dies = status === "OK" && server.crashes.hit(owner.attemptId, change.reports);
+  return ownerAnswer(m, { status: dies ? "STALE" : status, state });
+}
+
+function ownerOf(server: ServiceContext, m: Parameters<typeof parseOwner>[0]): ReturnType<typeof parseOwner> {
+  const { attemptId, fence } = parseOwner(m);
+  return { attemptId: server.crashes.mask(attemptId), fence };
 }
 
 function reconcileOne(server: ServiceContext, m: pb.ReconcileItem): {
@@ -224,7 +249,7 @@ function reconcileOne(server: ServiceContext, m: pb.ReconcileItem): {
   const run = abandoned ? undefined : runOf(m, server.policy(m.consumer), Math.floor(server.clock.micros()));
   const id = run?.claim.attemptId ?? abandonedAttemptOf(m);
   const { entry, settlement } = server.store.change(m, (found, now) =>
-    run === undefined ? abandon(found, id, now) : reconcile(found, run, now),
+    run === undefined ? abandon(found, server.crashes.mask(id), now) : reconcile(found, run, now),
   );
   const now = server.store.now();
   const { consumer, eventId, attemptId } = m;

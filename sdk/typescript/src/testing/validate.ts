@@ -16,6 +16,7 @@ import { insertBefore } from "./rules/event-age.js";
 import type { Save } from "./rules/progress.js";
 import { type Run, markUnprotected } from "./rules/reconcile.js";
 import { type Found, type Micros, type StoredResult, live, never } from "./rules/record.js";
+import { parseSteps } from "./validate-steps.js";
 
 const second: Micros = 1_000_000;
 const day: Micros = 86_400 * second;
@@ -45,6 +46,10 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
   const attemptId = claimAttempt(m.attemptId, p);
   checkCaller(m);
   if (m.recoverFence < 0n) throw invalid("recover_fence", "the fencing token of the attempt in doubt");
+  if (m.recoveredSteps.length > 0 && (m.recoverFence === 0n || m.record !== undefined)) {
+    throw invalid("recovered_steps", "set only with recover_fence, and without record");
+  }
+  const lookups = parseSteps(m.recoveredSteps, "LOOKUP", p);
   const digests = digestsOf(m.digests, p.digestRequired);
   const lease = leaseOf(m.lease, p);
   if (m.lease !== undefined && durationMicros(m.lease) > p.leaseMax) {
@@ -59,6 +64,7 @@ export function parseClaim(m: pb.ClaimRequest, p: ActivePolicy, now: Micros): Cl
     description: descriptionOf(m.historyOperation, m.historyReference),
     insertBefore: p.grantTooOld ? never : insertBefore(p.history, eventTime, p.skew),
     recoverFence: m.recoverFence,
+    lookups,
     gate: m.gate,
   };
 }
@@ -105,7 +111,7 @@ export function parseOwner(m: { readonly attemptId: string; readonly fence: bigi
 
 export function parseSave(m: pb.SaveItem): Save {
   const owner = parseOwner(m);
-  if (m.failure === undefined) throw invalid("failure", "set");
+  if (m.failure === undefined || m.steps.length > 0) throw invalid("failure", "set if steps is empty, and only then");
   const { dueIn, giveUp, note, release } = m.failure;
   if (note.length > 128) throw invalid("failure.note", "at most 128 bytes");
   const delay = dueIn === undefined ? 0 : durationMicros(dueIn);

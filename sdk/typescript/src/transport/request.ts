@@ -4,17 +4,20 @@ import type { ClaimOptions } from "../api/call.js";
 import type { Op } from "../api/error.js";
 import type { Completion, Digest, Omission, Stored, WarifuEvent } from "../api/event.js";
 import type { Gate } from "../api/progress.js";
+import { type StepReport, sizeOfSteps } from "../api/step-report.js";
 import { descriptionOf } from "../encoding/description.js";
 import { isBytes, utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 import { durationOf, timestampOf } from "../encoding/time.js";
 import * as pb from "../gen/warifu/v1/claim_pb.js";
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { Failure, invalid } from "./errors.js";
+import { stepMessage } from "./step-messages.js";
 
 /** The estimated overhead of a message, excluding its strings and bodies. */
 const itemBytes = 128;
 /** The protocol's limit for a result. */
 const resultBytesMax = 512 << 10;
+const noSteps: readonly wire.StepReport[] = [];
 
 export interface Attempt {
   /** Empty until `withId` generates it. */
@@ -29,6 +32,8 @@ export interface Attempt {
   readonly failClosed: boolean;
   /** The fencing token of the attempt in doubt whose effect was looked up. */
   readonly recoverFence?: bigint;
+  /** What the lookups of that attempt's open steps have found. */
+  readonly recoveredSteps?: readonly StepReport[];
   /** Only the consumer loop sets it. */
   readonly gate: Gate | undefined;
   /** Empty if the call is not traced. */
@@ -146,6 +151,7 @@ export function claimRequest(
     redeliveryWindow: e.redeliveryWindowMs ? durationOf(e.redeliveryWindowMs) : undefined,
     record: record?.message,
     recoverFence: a.recoverFence ?? 0n,
+    recoveredSteps: a.recoveredSteps?.map(stepMessage) ?? noSteps,
     onUnavailable: a.failClosed ? pb.OnUnavailable.FAIL_CLOSED : pb.OnUnavailable.UNSPECIFIED,
     gate: a.gate,
     historyWorker: worker,
@@ -158,6 +164,7 @@ export function claimRequest(
 export function sizeOfClaim(e: WarifuEvent, a: Attempt, record: PreparedCompletion | undefined, worker: string): number {
   let n = estimateSize(e.consumer, e.id, a.attemptId, worker) + a.traceId.length + (record?.bytes ?? 0);
   for (const d of e.digests ?? []) n += estimateSize(d.scheme) + d.value.length;
+  if (a.recoveredSteps) n += sizeOfSteps(a.recoveredSteps);
   if (e.description) n += estimateSize(e.description.operation ?? "", e.description.reference ?? "");
   return n;
 }

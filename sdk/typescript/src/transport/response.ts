@@ -4,7 +4,7 @@
  */
 
 import type { Op } from "../api/error.js";
-import type { Claim, EventRecord, ProtectedGrant, State, Stored, WarifuEvent } from "../api/event.js";
+import type { Claim, EventRecord, ProtectedGrant, State, StepRecord, Stored, WarifuEvent } from "../api/event.js";
 import type { Progress } from "../api/progress.js";
 import { descriptionOf } from "../encoding/description.js";
 import { type Span, msOf } from "../encoding/time.js";
@@ -13,6 +13,7 @@ import { outcomeNames, resultOmittedNames, stateNames, takeoverNames } from "../
 import type * as wire from "../gen/warifu/v1/claim_wire.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Try, Failure, fromItemError, invalidResponse, notAppliedError } from "./errors.js";
+import { readStep, withSteps } from "./step-messages.js";
 
 const protocolVersion = 1;
 
@@ -74,7 +75,8 @@ export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: numb
   switch (r.decision) {
     case pb.Decision.GRANTED: {
       const grant = readGrant(sent, r.grant, sentAtMs);
-      return grant instanceof Failure ? grant : withProgress({ decision: "GRANTED", accepted, local, expiresAt, grant }, r.progress);
+      if (grant instanceof Failure) return grant;
+      return withSteps(withProgress({ decision: "GRANTED", accepted, local, expiresAt, grant }, r.progress), r);
     }
     case pb.Decision.DUPLICATE: {
       const stored = readStored("claim", r.result);
@@ -91,7 +93,7 @@ export function readClaim(sent: SentClaim, r: wire.ClaimResponse, sentAtMs: numb
     case pb.Decision.IN_DOUBT: {
       const claim: Claim = { decision: "IN_DOUBT", accepted, local, expiresAt, retryAfterMs };
       if (r.doubt !== undefined && r.doubt.fence > 0n) doubts.set(claim, r.doubt);
-      return claim;
+      return withSteps(claim, r);
     }
     case pb.Decision.TOO_OLD:
       return { decision: "TOO_OLD", accepted, local, expiresAt };
@@ -188,7 +190,11 @@ export function readSave(g: EventRef, r: wire.SaveResponse): Failure | undefined
   const result = r.results[0]?.result;
   if (result === undefined || r.results.length > 1) return invalidResponse("release", "the number of results is wrong");
   if (result.case !== "save") return fromItemError("release", result);
-  return checkEcho("release", result.value, g.consumer, g.eventId) ?? readStatus("release", result.value.status, result.value.state);
+  return readSaveAnswer("release", g, result.value);
+}
+
+export function readSaveAnswer(op: Op, g: EventRef, r: wire.SaveAnswer): Failure | undefined {
+  return checkEcho(op, r, g.consumer, g.eventId) ?? readStatus(op, r.status, r.state);
 }
 
 export function readLookup(consumer: string, eventId: string, r: wire.LookupResponse): Try<EventRecord> {
@@ -202,6 +208,12 @@ export function readLookup(consumer: string, eventId: string, r: wire.LookupResp
   }
   const stored = state === "COMPLETED" ? readStored("lookup", record.result) : undefined;
   if (stored instanceof Failure) return stored;
+  const steps: StepRecord[] = [];
+  for (const message of record.steps) {
+    const step = readStep("lookup", message);
+    if (step instanceof Failure) return step;
+    steps.push({ name: step.name, status: step.status, savedAt: dateOf(message.savedAt) });
+  }
   const description = descriptionOf(record.operation, record.reference);
   return {
     state,
@@ -218,6 +230,7 @@ export function readLookup(consumer: string, eventId: string, r: wire.LookupResp
     stored,
     hold: record.onLeaseLoss === pb.OnLeaseLoss.HOLD,
     ...(description && { description }),
+    ...(steps.length > 0 && { steps }),
   };
 }
 

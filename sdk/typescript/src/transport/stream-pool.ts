@@ -10,7 +10,7 @@ import { type StreamCall, type StreamEnd, type StreamOwner, Stream } from "./str
 import type { OpenSocket } from "./websocket.js";
 
 /** The batched methods, which no caller can cancel. Long polls stay on HTTP, where the server sees a client leave. */
-const carried = /\/(BatchClaim|BatchComplete|Extend)$/;
+const carried = /\/(BatchClaim|BatchComplete|Extend|Save)$/;
 /** For how many requests a server counts as near after one has shown it. */
 const nearRequests = 256;
 /** Covers the time after which the shipped nginx gives an upgrade to another server. */
@@ -45,7 +45,8 @@ export class StreamPool implements StreamOwner, Pairing {
   }
 
   readonly call: UnaryCall = (path, headers, body, options) => {
-    if (!carried.test(path) || options.newConnection === true) return this.#config.http(path, headers, body, options);
+    const unbatched = options.signal !== undefined && path.endsWith("/Save"); // the report of a failure
+    if (!carried.test(path) || unbatched || options.newConnection === true) return this.#config.http(path, headers, body, options);
     const { timeoutMs } = options;
     const start = (leftMs: number): Promise<Uint8Array> => this.#start(path, headers, body, leftMs);
     if (this.#replacing === undefined || this.#idle.length > 0) return start(timeoutMs);

@@ -2,7 +2,7 @@ import type { SQSHandler, SQSRecord } from "aws-lambda";
 import { afterEach, beforeEach, describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { delivery, type Queue } from "../../src/brokers/sqs-queue.js";
 import { ConfigError, header, type Message, withService } from "../../src/consumer.js";
-import { type Client, createClient, reject, retryable } from "../../src/index.js";
+import { type Client, createClient, reject, retryable, step } from "../../src/index.js";
 import { sqsHandler, type SqsHandlerOptions } from "../../src/brokers/sqs-lambda.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
@@ -249,4 +249,19 @@ test("a real server lets a successor take over a killed invocation, and accepts 
   expect(frozen.effects).toEqual(["a", "b"]);
   expect(await frozen.start("a//x b//x c//x")).toEqual([]);
   expect(frozen.effects).toEqual(["a", "b", "c"]);
+});
+
+test("a redelivery to a function repeats no finished step, and looks an open one up", async () => {
+  vi.useFakeTimers();
+  const server = createMemoryServer();
+  const [reserve, mail] = [vi.fn(), vi.fn()];
+  const handler = withService(server.client(), async (_, grant) => {
+    await step(grant, "reserve", reserve);
+    await step(grant, "mail", mail.bind(undefined, await step(grant, "charge", () => new Error("timeout"), { hold: true })));
+  }, { stepRecovery: { charge: { delayMs: 0, lookup: (_doubt, _signal, { headers }) => ({ found: true, value: headers["id"] }) } } });
+  const { invoke } = instance(server.client(), { handler });
+  expect(await invoke("a")).toEqual([0]);
+  server.clock.advance(120_000);
+  expect(await invoke("a")).toEqual([]);
+  expect([reserve.mock.calls.length, mail.mock.calls]).toEqual([1, [["a", expect.anything()]]]);
 });

@@ -50,7 +50,11 @@ test("the bookkeeping events have the Go SDK's names", () => {
 });
 
 const reports = JSON.parse(read("reports.json")) as {
-  valid: (Record<"header" | "attempt_id" | "fence" | "consumer" | "event_id", string> & { no_effect: boolean })[];
+  valid: (Record<"header" | "attempt_id" | "fence" | "consumer" | "event_id", string> & {
+    no_effect: boolean;
+    without_results?: string;
+    steps?: object[];
+  })[];
   invalid: string[];
   dead_letters: { header: string; attempt: number }[];
 };
@@ -59,7 +63,11 @@ test.each(reports.valid)("a carried report round-trips: $header", (c) => {
   const report = decodeReport(c.header, emptySchedule);
   const grant = { consumer: c.consumer, eventId: c.event_id, attemptId: c.attempt_id, fence: BigInt(c.fence) };
   expect(report).toMatchObject({ grant, failure: { release: c.no_effect } });
-  expect(encodeReport(report)).toBe(c.header);
+  expect([encodeReport(report, true), encodeReport(report, false)]).toEqual([c.header, c.without_results ?? c.header]);
+  const steps = report?.failure.steps?.map(({ name, status, number, result, omitted }) => (
+    { name, status, number, result: new TextDecoder().decode(result), omitted: omitted !== "NONE" }
+  ));
+  expect(steps).toEqual((c.steps ?? []).map((step) => ({ number: 0, result: "", omitted: false, ...step })));
 });
 
 test.each(reports.invalid)("a header has no report: %s", (header) => {

@@ -19,6 +19,9 @@ const ambientDeclarations = `
   declare function reserve(fence: bigint, options: { signal: AbortSignal }): Promise<void>;
   declare function reserveStock(order: Uint8Array, options: { signal: AbortSignal }): Promise<void>;
   declare function findReceipt(order: string, signal: AbortSignal): Promise<string | undefined>;
+  declare function chargeCard(key: string): Promise<string>;
+  declare function findCharge(key: string, signal: AbortSignal): Promise<string | undefined>;
+  declare function mail(receipt: string): Promise<void>;
   declare const soldOut: import("@warifu/client/json").Rejection<RangeError>;
   declare const express: typeof import("express");
   declare const app: import("express").Express;

@@ -18,6 +18,7 @@ import type { Database } from "./postgres.js";
 import { openDatabase } from "./postgres.js";
 import { rejectionTests } from "./rejection.js";
 import { Shop } from "./shop.js";
+import { stepTests } from "./steps.js";
 import { sweepTests } from "./sweep.js";
 import { waitTests } from "./concurrency.js";
 
@@ -50,6 +51,9 @@ describe("handlers that hang, fail or crash", () => {
 });
 describe("the consumer loop", () => {
   loopTests(open);
+});
+describe("a transaction as a step", () => {
+  stepTests(open);
 });
 describe("a wrong database clock", () => {
   clockTests(open);

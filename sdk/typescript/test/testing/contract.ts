@@ -7,6 +7,7 @@ import { recoveryTests } from "./recovery.js";
 import { reconcileTests } from "./reconcile.js";
 import type { OnBoth } from "./fixtures.js";
 import { policies } from "./fixtures.js";
+import { stepTests } from "./steps.js";
 import { memorySubject, type Subject } from "./subject.js";
 import { stateTableTests } from "./table.js";
 
@@ -25,5 +26,6 @@ export function contractTests(real: () => Subject): void {
   describe("operators", () => { operatorTests(onBoth); });
   describe("recoveries", () => { recoveryTests(onBoth); });
   describe("progress", () => { progressTests(onBoth); });
+  describe("steps", () => { stepTests(onBoth); });
   describe("reconciliation", () => { reconcileTests(onBoth); });
 }

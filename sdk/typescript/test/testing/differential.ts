@@ -12,6 +12,7 @@ import { summaryOf } from "./progress.js";
 import type { RawClient } from "./raw.js";
 import type { Event } from "./fixtures.js";
 import { bytes, digest, attemptUuid, policies, seconds } from "./fixtures.js";
+import { type Report, finished, noEffect, started, summaryOfSteps } from "./steps.js";
 import { memorySubject, type Subject } from "./subject.js";
 
 /**
@@ -21,6 +22,8 @@ import { memorySubject, type Subject } from "./subject.js";
 type Op =
   | { readonly op: "claim"; readonly attempt: number; readonly digests: readonly string[]; readonly record: number; readonly gate?: Gate }
   | { readonly op: "save"; readonly attempt: number; readonly fence: number; readonly failure: MessageInitShape<typeof FailureSchema> }
+  | { readonly op: "steps"; readonly attempt: number; readonly fence: number; readonly steps: Report[] }
+  | { readonly op: "recover"; readonly attempt: number; readonly fence: number; readonly steps: Report[] }
   | { readonly op: "complete"; readonly attempt: number; readonly fence: number; readonly result: number }
   | { readonly op: "extend" | "release"; readonly attempt: number; readonly fence: number }
   | { readonly op: "reconcile"; readonly attempt: number; readonly ran: boolean; readonly digests: readonly string[] }
@@ -56,7 +59,26 @@ const round: fc.Arbitrary<readonly Op[]> = attempt.chain((n) => {
   );
   return fc.tuple(claim, next, next);
 });
+
+const reports = (...kinds: ((name: string) => Report)[]) =>
+  fc.uniqueArray(fc.constantFrom(...["a", "b"].flatMap((name) => kinds.map((kind) => kind(name)))), {
+    minLength: 1, maxLength: 2, selector: ({ name }) => name,
+  });
+/** A claim or a recovery, and what its owner does with steps. */
+const stepRound = (n: number): fc.Arbitrary<readonly Op[]> => {
+  const owner = { attempt: fc.constant(n), fence: fc.constant(Infinity) };
+  const claim = fc.record({ op: fc.constant("recover"), ...owner, steps: fc.oneof(fc.constant([]), reports(finished, noEffect)) });
+  const steps = reports(started, started, finished, noEffect, (name) => started(name, 2), (name) => noEffect(name, 2));
+  const next: fc.Arbitrary<Op> = fc.oneof(
+    { weight: 8, arbitrary: fc.record({ op: fc.constant("steps"), ...owner, steps }) },
+    { weight: 3, arbitrary: fc.record({ op: fc.constant("release"), ...owner }) },
+    { weight: 1, arbitrary: fc.record({ op: fc.constant("save"), ...owner, failure }) },
+    { weight: 1, arbitrary: fc.record({ op: fc.constantFrom("retry", "forget") }) },
+  );
+  return fc.tuple(claim, next, next, next, next);
+};
 const histories = {
+  steps: fc.tuple(stepRound(1), stepRound(2), stepRound(3)).map((rounds) => rounds.flat()),
   "any calls": fc.array(anyOp, { minLength: 3, maxLength: 14 }),
   "failing runs": fc.array(round, { minLength: 2, maxLength: 5 }).map((rounds) => rounds.flat()),
 };
@@ -87,7 +109,7 @@ export function differentialTests(real: () => Subject): void {
 }
 
 function historyTests(both: Both): void {
-  const cases = [["plain", "any calls"], ["lenient", "any calls"], ["plain", "failing runs"]] as const;
+  const cases = [["plain", "any calls"], ["lenient", "any calls"], ["plain", "failing runs"], ["plain", "steps"]] as const;
   it.each(cases)("for the consumer %s: %s", async (consumer, kind) => {
     let runs = 0;
     await fc.assert(
@@ -117,7 +139,7 @@ async function runHistory(s: Subject, event: Event, ops: readonly Op[]): Promise
   if (r === undefined) throw new Error("no record");
   const times = [r.leaseUntil, r.expiresAt, r.grantedAt, r.claimedAt].map((time) => time !== undefined);
   const rest = [r.takeover, r.digestSchemes, resultOf(r.result), r.onLeaseLoss, times, summaryOf(r.progress), r.failed];
-  responses.push([State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
+  responses.push(summaryOfSteps(r.steps), [State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
   return responses;
 }
 
@@ -161,6 +183,12 @@ async function applyOp(
     case "save": {
       const { results: [item] } = await s.rpc.save({ items: [{ ...owner(op), failure: op.failure }] });
       return item;
+    }
+    case "steps":
+      return (await s.rpc.save({ items: [{ ...owner(op), steps: op.steps }] })).results;
+    case "recover": {
+      const r = await s.rpc.claim({ ...owner(op), recoverFence: owner(op).fence, recoveredSteps: op.steps });
+      return [Decision[r.decision], r.grant?.takeover, rank(r.grant?.fence), summaryOfSteps(r.steps)];
     }
     case "reconcile": {
       const evidence = op.ran ? Evidence.RAN : Evidence.MAY_HAVE_RUN;
@@ -215,6 +243,7 @@ const claims: MessageInitShape<typeof ClaimRequestSchema>[] = [
   { ...ok, eventTime: seconds(0) }, { ...ok, eventTime: { seconds: 1n, nanos: 1_000_000_000 } }, { ...ok, eventTime: at(600) }, { ...ok, eventTime: at(-1), eventId: "t" },
   { ...ok, consumer: "strict" }, { ...ok, consumer: "strict", digests: [digest("1")] }, { ...ok, consumer: "strict", digests: [digest("1")], eventTime: at(40) },
   { ...ok, recoverFence: -1n },
+  { ...ok, recoveredSteps: [finished("a")] }, { ...ok, recoverFence: 1n, recoveredSteps: [started("a")] },
   { ...ok, redeliveryWindow: seconds(-1) }, { ...ok, redeliveryWindow: { seconds: 1n, nanos: -5 } },
   { ...ok, wait: seconds(31) }, { ...ok, wait: seconds(-1) }, { ...ok, wait: { seconds: 1n, nanos: -5 } },
   result({ outcome: Outcome.UNSPECIFIED }), result({ result: new Uint8Array((256 << 10) + 1) }), { ...ok, consumer: "short", record: { outcome: Outcome.SUCCEEDED, result: bytes("12345678901") } },
@@ -292,7 +321,16 @@ function requestTests(both: Both): void {
       { dueIn: seconds(-1), note: new Uint8Array(129) }, { dueIn: { seconds: 1n, nanos: -5 } },
     ];
     const owner = { ...ok, fence: 1n };
-    const saves = [owner, ...owners, ...failures.map((f) => ({ ...owner, failure: f }))];
+    const { TOO_LARGE, SHREDDED } = ResultOmitted;
+    const steps: Report[][] = [
+      ...["", "é".repeat(64), "é".repeat(65), "a\u0085"].map((name) => [finished(name)]), [{ name: "a" }], [started("a", 0)],
+      [{ ...started("a"), result: bytes("1") }], [finished("a"), started("a")], many(101, (i) => finished(String(i))),
+      ...[TOO_LARGE, SHREDDED].flatMap((resultOmitted) => ["", "1"].map((text) => [{ ...finished("a", text), resultOmitted }])),
+    ];
+    const saves = [
+      owner, ...owners, ...failures.map((f) => ({ ...owner, failure: f })), ...steps.map((each) => ({ ...owner, steps: each })),
+      { ...owner, failure: {}, steps: [finished("a")] },
+    ];
     for (const batch of [saves, [], many(501, () => owner)]) {
       await expectSameResponse(async (rpc) => items((await rpc.save({ items: batch })).results));
     }

@@ -7,7 +7,10 @@ import type { Description, Digest, Takeover } from "../../api/event.js";
 import { mergeDigests, mismatch } from "./digests.js";
 import { type Gate, type Standing, defers, progressPast, reported, standingOf } from "./progress.js";
 import type { Entry, Found, Micros, StoredResult, Terms } from "./record.js";
-import { atCap, completed, effectiveState, expired, extendExpiry, lapsed, live, sameResult } from "./record.js";
+import {
+  atCap, completed, effectiveState, expired, extendExpiry, held, live, overdue, sameResult, stepState, withoutResults,
+} from "./record.js";
+import { type StepChange, withChange } from "./steps.js";
 
 /** A validated claim. */
 export interface ClaimInput {
@@ -19,6 +22,8 @@ export interface ClaimInput {
   readonly insertBefore: Micros;
   /** The fencing token of an attempt in doubt whose effect the caller has looked up. */
   readonly recoverFence?: bigint | undefined;
+  /** What the caller has found out about that attempt's open steps. */
+  readonly lookups?: StepChange | undefined;
   /** If set, it defers a takeover that comes too early or finds too many crashes. */
   readonly gate?: Gate | undefined;
   readonly lease: Micros;
@@ -44,6 +49,7 @@ export type Answer =
       readonly expiresAt: Micros;
       /** Set if the record has progress. */
       readonly standing: Standing | undefined;
+      readonly steps: Entry["steps"];
     }
   | {
       readonly decision: "DUPLICATE";
@@ -55,7 +61,11 @@ export type Answer =
   | { readonly decision: "IN_PROGRESS"; readonly left: Micros; readonly expiresAt: Micros }
   | { readonly decision: "DEFERRED"; readonly standing: Standing; readonly expiresAt: Micros }
   | { readonly decision: "MISMATCH" }
-  | { readonly decision: "IN_DOUBT"; readonly doubt?: { readonly fence: bigint; readonly attempt: number; readonly age: Micros } }
+  | {
+      readonly decision: "IN_DOUBT";
+      readonly doubt?: { readonly fence: bigint; readonly attempt: number; readonly age: Micros };
+      readonly steps?: Entry["steps"];
+    }
   | { readonly decision: "TOO_OLD" }
   | { readonly decision: "ATTEMPT_ENDED" };
 
@@ -92,7 +102,7 @@ function decide(found: Found, input: ClaimInput, now: Micros): Step {
     case "IN_DOUBT":
       return decideInDoubt(found, input, own, now);
     case "RELEASED":
-      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : takeOver(found, input, now);
+      return own ? { answer: { decision: "ATTEMPT_ENDED" } } : regrant(found, input, now);
     case "IN_PROGRESS":
       return inProgress(found, input, own, now);
   }
@@ -107,13 +117,16 @@ function inProgress(found: Entry, input: ClaimInput, own: boolean, now: Micros):
     if (input.record === undefined) return { answer: granted(found, false, now) };
     return { write: completeIfRecording(found, input, now) };
   }
-  if (found.terms.hold) return decideInDoubt(found, input, own, now);
+  if (held(found)) return decideInDoubt(found, input, own, now);
   if (own) return { write: renewed(found, input, now) };
-  if (atCap(found)) {
-    const doubtful = inDoubt(found, now);
-    return { write: decideInDoubt(doubtful, input, own, now).write ?? doubtful };
-  }
-  return takeOver(found, input, now);
+  return regrant(found, input, now);
+}
+
+/** Lets another attempt take over, unless the record has reached its attempt cap, or its steps have kept it from expiring. */
+function regrant(found: Entry, input: ClaimInput, now: Micros): Step {
+  if (!overdue(found, now)) return takeOver(found, input, now);
+  const doubtful = inDoubt(found, now);
+  return { write: decideInDoubt(doubtful, input, false, now).write ?? doubtful };
 }
 
 /** Lets another attempt recover the event. The attempt cap limits runs, so it does not stop a recorded result. */
@@ -121,8 +134,12 @@ function decideInDoubt(found: Entry, input: ClaimInput, own: boolean, now: Micro
   if (own) return { answer: { decision: "IN_DOUBT" } };
   const { fence, attempt } = found;
   const recovers = input.recoverFence === fence && (input.record !== undefined || !atCap(found));
-  if (recovers) return takeOver(found, input, now);
-  return { answer: { decision: "IN_DOUBT", doubt: { fence, attempt, age: Math.max(0, now - found.leaseUntil) } } };
+  const lookedUp = input.lookups ? withChange(found, input.lookups, now).entry : found;
+  // The effect that an event's own lookup has found is only one of several.
+  const accountsForSteps = input.record === undefined ? stepState(lookedUp) !== "OPEN" : stepState(found) === "NONE";
+  if (recovers && accountsForSteps) return takeOver(found, input, now, lookedUp.steps);
+  const doubt = { fence, attempt, age: Math.max(0, now - found.leaseUntil) };
+  return { answer: { decision: "IN_DOUBT", doubt, steps: withoutResults(found.steps) } };
 }
 
 /**
@@ -142,7 +159,7 @@ function granted(entry: Entry, recorded: boolean, now: Micros): Answer {
   const { takeover, attempt, attemptId, fence, expiresAt } = entry;
   const lease = recorded ? 0 : entry.leaseUntil - now;
   const standing = entry.progress && standingOf(entry, now);
-  return { decision: "GRANTED", recorded, takeover, attempt, attemptId, fence, lease, expiresAt, standing };
+  return { decision: "GRANTED", recorded, takeover, attempt, attemptId, fence, lease, expiresAt, standing, steps: entry.steps };
 }
 
 /** Creates a record. `floor` is the smallest fencing token allowed. */
@@ -171,12 +188,12 @@ function firstGrant(input: ClaimInput, now: Micros, floor: bigint): Entry {
 }
 
 /** Grants the event to another attempt, unless the claim's gate defers it. A `record` call runs nothing, so it always passes. */
-function takeOver(found: Entry, input: ClaimInput, now: Micros): Step {
+function takeOver(found: Entry, input: ClaimInput, now: Micros, steps = found.steps): Step {
   const { gate } = input;
-  if (gate === undefined || input.record !== undefined) return { write: takenOver(found, input, now) };
+  if (gate === undefined || input.record !== undefined) return { write: takenOver({ ...found, steps }, input, now) };
   const standing = standingOf(found, now);
   if (defers(gate, standing)) return { answer: { decision: "DEFERRED", standing, expiresAt: found.expiresAt } };
-  return { write: takenOver({ ...found, progress: progressPast(gate, found, now) }, input, now) };
+  return { write: takenOver({ ...found, steps, progress: progressPast(gate, found, now) }, input, now) };
 }
 
 /** Grants the next attempt. The record keeps its policy settings (`terms`), first claim time and event time. */
@@ -211,7 +228,7 @@ function completeIfRecording(entry: Entry, input: ClaimInput, now: Micros): Entr
 }
 
 export function inDoubt(found: Entry, now: Micros): Entry {
-  if (!lapsed(found, now)) throw new Error("only an expired lease can put an event in doubt");
+  if (!overdue(found, now)) throw new Error("only an overdue event can be put in doubt");
   return { ...found, state: "IN_DOUBT", endedAt: now };
 }
 

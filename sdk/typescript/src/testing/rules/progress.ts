@@ -1,7 +1,7 @@
 /** The rules for an unfinished record's crashes and retry schedule: what a gate accepts, and what a save stores. */
 
 import type { Entry, Found, Micros, Progress } from "./record.js";
-import { effectiveState, extendExpiry, lapsed, never, unfinished } from "./record.js";
+import { effectiveState, extendExpiry, lapsed, never, released, unfinished } from "./record.js";
 import type { Reply } from "./transitions.js";
 
 /** Makes a claim conditional on the record's progress. */
@@ -93,5 +93,5 @@ export function save(found: Found, s: Save, now: Micros): { readonly entry: Foun
 function failed(found: Entry, s: Save, now: Micros): Entry {
   const progress: Progress = { crashes: 0, reported: found.attempt, at: now, notBefore: now + s.delay, note: s.note };
   const releases = s.release && found.state !== "RELEASED";
-  return extendExpiry(releases ? { ...found, progress, state: "RELEASED", endedAt: now } : { ...found, progress }, now);
+  return extendExpiry(releases ? released({ ...found, progress }, now) : { ...found, progress }, now);
 }

@@ -1,6 +1,7 @@
 /** The stored record of one event, and the rules for its state and expiry. */
 
 import type { Description, Digest, Omission, Outcome, State, Takeover } from "../../api/event.js";
+import type { StepReport } from "../../api/step-report.js";
 
 /**
  * A time or duration on the store's clock, in whole microseconds as in the real stores. A double holds these exactly
@@ -57,6 +58,11 @@ export interface Progress {
   readonly note: Uint8Array;
 }
 
+export interface StoredStep extends StepReport {
+  readonly source: "WORKER" | "LOOKUP" | "OPERATOR";
+  readonly at: Micros;
+}
+
 export type StoredState = Exclude<State, "UNKNOWN" | "ABSENT">;
 
 export interface Entry {
@@ -84,6 +90,8 @@ export interface Entry {
   /** Set if the state is COMPLETED. */
   readonly result: StoredResult | undefined;
   readonly progress?: Progress | undefined;
+  /** In the order of their first save. A completion drops only their results. */
+  readonly steps?: readonly StoredStep[] | undefined;
 }
 
 export type Found = Entry | undefined;
@@ -103,15 +111,27 @@ export function unfinished({ state }: Entry): boolean {
   return state === "IN_PROGRESS" || state === "RELEASED" || state === "IN_DOUBT";
 }
 
-/** Under HOLD, an expired lease counts as IN_DOUBT even before that state is written. */
+/** Sums up the steps that may have had an effect. A finished event has none. */
+export function stepState(entry: Entry): "NONE" | "FINISHED" | "OPEN" {
+  const has = (status: StoredStep["status"]): boolean => unfinished(entry) && entry.steps?.some((s) => s.status === status) === true;
+  if (has("STARTED")) return "OPEN";
+  return has("FINISHED") ? "FINISHED" : "NONE";
+}
+
+/** Whether an expired lease allows no other attempt: under HOLD, and while a step is open. */
+export function held(entry: Entry): boolean {
+  return entry.terms.hold || stepState(entry) === "OPEN";
+}
+
+/** The expired lease of a held record counts as IN_DOUBT even before that state is written. */
 export function effectiveState(found: Found, now: Micros): Exclude<State, "UNKNOWN"> {
   if (found === undefined) return "ABSENT";
-  return lapsed(found, now) && found.terms.hold ? "IN_DOUBT" : found.state;
+  return lapsed(found, now) && held(found) ? "IN_DOUBT" : found.state;
 }
 
 /** A record never expires while it has a live lease, or is or will be in doubt. */
 function expirable(entry: Entry, now: Micros): boolean {
-  if (entry.state === "IN_PROGRESS" && atCap(entry)) return false;
+  if ((entry.state === "IN_PROGRESS" && atCap(entry)) || stepState(entry) !== "NONE") return false;
   return effectiveState(entry, now) !== "IN_DOUBT" && !live(entry, now);
 }
 
@@ -129,9 +149,10 @@ export function atCap(entry: Entry): boolean {
   return entry.terms.attemptsMax > 0 && entry.attempt >= entry.terms.attemptsMax;
 }
 
-/** Whether the server's background check for expired leases would put the record in doubt. It skips expired records. */
+/** Whether the server's background check for expired leases would put the record in doubt. Steps turn its expiry into doubt. */
 export function overdue(entry: Entry, now: Micros): boolean {
-  return lapsed(entry, now) && (entry.terms.hold || atCap(entry)) && !expired(entry, now);
+  if (lapsed(entry, now) && (held(entry) || atCap(entry))) return true;
+  return entry.state !== "IN_DOUBT" && stepState(entry) !== "NONE" && now >= entry.expiresAt;
 }
 
 /** Applied after every write. Keeps the record for at least one redelivery window after `now` and after its lease ends. */
@@ -141,5 +162,20 @@ export function extendExpiry(entry: Entry, now: Micros): Entry {
 }
 
 export function completed(entry: Entry, result: StoredResult, now: Micros): Entry {
-  return { ...entry, state: "COMPLETED", result, endedAt: now, progress: undefined };
+  return { ...entry, state: "COMPLETED", result, endedAt: now, progress: undefined, steps: withoutResults(entry.steps) };
+}
+
+export function withoutResults(steps: Entry["steps"]): Entry["steps"] {
+  return steps?.map((step) => ({ ...step, result: new Uint8Array(), omitted: "NONE" }));
+}
+
+/** Ends the grant. With an open step it only ends the lease, which puts the event in doubt. */
+export function released(entry: Entry, now: Micros): Entry {
+  if (stepState(entry) === "OPEN") return { ...entry, leaseUntil: Math.min(entry.leaseUntil, now) };
+  return { ...entry, state: "RELEASED", endedAt: now };
+}
+
+/** Whether a release would change the record. */
+export function releasable(entry: Entry, now: Micros): boolean {
+  return stepState(entry) === "OPEN" ? live(entry, now) : entry.state === "IN_PROGRESS" || entry.state === "IN_DOUBT";
 }

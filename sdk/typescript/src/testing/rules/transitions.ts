@@ -2,7 +2,7 @@
 
 import type { State } from "../../api/event.js";
 import type { Entry, Found, Micros, StoredResult } from "./record.js";
-import { completed, effectiveState, extendExpiry, live, sameResult } from "./record.js";
+import { completed, effectiveState, extendExpiry, live, releasable, released, sameResult, stepState, unfinished } from "./record.js";
 
 export type Transition = { readonly attemptId: string; readonly fence: bigint } & (
   | { readonly kind: "COMPLETE"; readonly result: StoredResult }
@@ -28,7 +28,7 @@ export function transition(found: Found, t: Transition, now: Micros): { readonly
   if (t.kind === "COMPLETE" && found.state === "COMPLETED") {
     return sameResult(found.result, t.result) ? { entry: found, reply: ok(found, t, now) } : refused("RESULT_CONFLICT");
   }
-  if (t.kind === "RELEASE" && found.state === "RELEASED") return { entry: found, reply: ok(found, t, now) };
+  if (t.kind === "RELEASE" && unfinished(found) && !releasable(found, now)) return { entry: found, reply: ok(found, t, now) };
   const next = changed(found, t, now);
   if (next === undefined) return refused("STALE");
   const entry = extendExpiry(next, now);
@@ -37,7 +37,9 @@ export function transition(found: Found, t: Transition, now: Micros): { readonly
 
 /** Releases an attempt by its ID alone. The attempt never ran, so it does not count towards the cap. */
 export function abandon(found: Found, attemptId: string, now: Micros): { readonly entry: Found; readonly settlement: "RELEASED" | "UNCHANGED" } {
-  if (found?.attemptId !== attemptId || (found.state !== "IN_PROGRESS" && found.state !== "IN_DOUBT")) return { entry: found, settlement: "UNCHANGED" };
+  if (found?.attemptId !== attemptId || !releasable(found, now)) return { entry: found, settlement: "UNCHANGED" };
+  // With an open step, the attempt has run after all.
+  if (stepState(found) === "OPEN") return { entry: extendExpiry(released(found, now), now), settlement: "RELEASED" };
   const { attemptsMax } = found.terms;
   const terms = { ...found.terms, attemptsMax: attemptsMax > 0 ? attemptsMax + 1 : 0 };
   return { entry: extendExpiry({ ...found, state: "RELEASED", endedAt: now, abandoned: true, terms }, now), settlement: "RELEASED" };
@@ -52,8 +54,7 @@ function changed(found: Entry, t: Transition, now: Micros): Entry | undefined {
       return { ...found, leaseUntil: Math.max(found.leaseUntil, Math.min(now + t.lease, found.holdUntil)) };
     }
     case "RELEASE":
-      if (found.state !== "IN_PROGRESS" && found.state !== "IN_DOUBT") return undefined;
-      return { ...found, state: "RELEASED", endedAt: now };
+      return releasable(found, now) ? released(found, now) : undefined;
   }
 }
 

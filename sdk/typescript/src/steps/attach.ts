@@ -1,0 +1,36 @@
+/** Links a handler's grant to its steps. The link is not enumerable, so the grant stays plain data. */
+
+import type { Grant } from "../api/event.js";
+import type { StepReport } from "../api/step-report.js";
+
+/** What a step's function gets. */
+export interface StepContext {
+  /** A UUID that depends only on the consumer, the event ID and the step's name. Pass it to a provider as the idempotency key. */
+  readonly key: string;
+  /** The handler's signal. */
+  readonly signal: AbortSignal;
+}
+
+/** The steps of one run of a handler. */
+export interface Steps {
+  /** Replaces the signal of `do` with one that derives from it, such as that of the consumer loop's timeout. */
+  signal: AbortSignal;
+  /** Recognizes unmarked errors that reject the event. */
+  isRejection: ((error: unknown) => boolean) | undefined;
+  /** A step is running, or has ended with an outcome that is unknown or not saved. */
+  readonly unknown: boolean;
+  /** Calls `work` and saves its report, unless the step has finished before. Returns the step's report. */
+  run(name: string, held: boolean, work: (context: StepContext) => Promise<StepReport>): Promise<StepReport>;
+}
+
+/** As a registered symbol, it works across copies of the package. */
+const stepsKey = Symbol.for("warifu.steps");
+
+export function attachSteps(grant: Grant, steps: Steps | undefined): Grant {
+  return Object.defineProperty(grant, stepsKey, { value: steps, configurable: true });
+}
+
+export function stepsOf(grant: object | undefined): Steps | undefined {
+  const own: { readonly [stepsKey]?: Steps } | undefined = grant;
+  return own?.[stepsKey];
+}
