@@ -73,7 +73,7 @@ export class ClaimLifecycle {
     return failure && Object.assign(failure, { op: "claim", notApplied: true, onUnavailable: "FAIL_CLOSED" });
   }
 
-  claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, options: ClaimOptions | undefined): Promise<Try<Claim>> {
+  claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, options?: ClaimOptions): Promise<Try<Claim>> {
     if (options?.recovery === undefined && options?.stepRecovery === undefined) return this.claim(scope, event, attempt, undefined);
     const context = { policies: this.#policies, claim: this.claim.bind(this) };
     return claimWithRecovery(context, scope, event, attempt, options);
@@ -114,7 +114,8 @@ export class ClaimLifecycle {
       if (failure === undefined) this.#abandoner.released(grant);
       return failure;
     }
-    const unsent = this.steps.has(grant.consumer, grant.eventId) && (await this.steps.deliver(scope, grant.consumer, grant.eventId));
+    const { consumer, eventId } = grant;
+    const unsent = this.steps.has(consumer, eventId) && (await this.steps.deliver(scope, consumer, eventId));
     const failure = unsent || (await this.calls.release(scope, grant));
     this.#noteRelease(grant, failure);
     return failure;

@@ -38,7 +38,9 @@ export class AttemptProgress implements ProgressKeeper {
     if (!this.ended) this.deferred = found;
   }
 
-  async noteFailure(save: Save, grant: ProtectedGrant, found: Progress, noEffect: boolean, steps?: FailedRun["steps"]): Promise<void> {
+  async noteFailure(
+    save: Save, grant: ProtectedGrant, found: Progress, noEffect: boolean, steps?: FailedRun["steps"],
+  ): Promise<void> {
     if (!this.ended) this.failed = { ...found, attempt: grant.attempt };
     // The report keeps the record's schedule, unless the effect "save" replaces it.
     const other = this.#swapReport({ save, grant, failure: { due: 0, giveUp: false, note: found.note, release: noEffect, steps } });

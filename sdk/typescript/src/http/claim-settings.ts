@@ -52,7 +52,11 @@ export function claimSettingsOf<R>(o: ClaimingOptions<R>, key: KeySource<R>): Ke
     key,
     optional: o.optional ?? false,
     fingerprint: o.fingerprint ?? rawContent(),
-    claim: { ...(o.waitMs ? { waitMs: o.waitMs } : {}), ...(o.leaseMs ? { leaseMs: o.leaseMs } : {}) },
+    claim: {
+      ...(o.waitMs ? { waitMs: o.waitMs } : {}),
+      ...(o.leaseMs ? { leaseMs: o.leaseMs } : {}),
+      ...(o.stepRecovery && { stepRecovery: o.stepRecovery }),
+    },
     requestBytesMax: o.requestBytesMax ?? 1 << 20,
     problemBase: o.problemBase ?? problemPage,
     logger: o.logger ?? { debug: () => undefined, warn: () => undefined },

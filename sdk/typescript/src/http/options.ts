@@ -1,6 +1,6 @@
 /** The idempotency middleware's options. */
 
-import type { Doer } from "../api/call.js";
+import type { ClaimOptions, Doer } from "../api/call.js";
 import type { EventRecord } from "../api/event.js";
 import type { Logger } from "../api/options.js";
 import type { Policy } from "../api/policy.js";
@@ -170,6 +170,8 @@ export interface IdempotencyOptions<R> {
   readonly waitMs?: number;
   /** The lease duration. The handler may run longer, because the lease is extended automatically. Default: the consumer's. */
   readonly leaseMs?: number;
+  /** Lookups by the name of a held `step`. They resolve a request in doubt when its client retries. */
+  readonly stepRecovery?: ClaimOptions["stepRecovery"];
   /** Limits the request body, which is read into memory. A larger body gets 413. Default: 1 MiB. */
   readonly requestBytesMax?: number;
   /**

@@ -31,7 +31,8 @@ export interface Delivery {
 export interface ReceiverOptions
   extends Pick<
     IdempotencyOptions<RequestView>,
-    "backend" | "consumer" | "fingerprint" | "requestBytesMax" | "problemBase" | "logger" | "leaseMs" | "route" | "omitKey"
+    | "backend" | "consumer" | "fingerprint" | "requestBytesMax" | "problemBase" | "logger" | "leaseMs" | "route" | "omitKey"
+    | "stepRecovery"
   > {
   /**
    * Authenticates the request, for example by its signature, and returns the sender's name. Each sender's IDs are

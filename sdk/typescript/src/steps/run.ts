@@ -90,8 +90,8 @@ export class StepRun implements Steps {
 
   /** Waits for the running steps. `Promise.all` fails at the first error, while their outcomes are not yet known. */
   async drain(): Promise<void> {
-    if (this.signal.aborted) return;
-    await waitAtMost(Promise.allSettled(this.#running ?? []), drainMaxMs, this.#doSignal);
+    if (this.#running === undefined || this.signal.aborted) return;
+    await waitAtMost(Promise.allSettled(this.#running), drainMaxMs, this.#doSignal);
   }
 
   async run(name: string, held: boolean, work: Work): Promise<StepReport> {

@@ -15,6 +15,8 @@ export interface FoundSteps {
   readonly recordConsumer: string;
 }
 
+const statusCodes = { STARTED: pb.StepStatus.STARTED, FINISHED: pb.StepStatus.FINISHED, NO_EFFECT: pb.StepStatus.NO_EFFECT };
+
 export const stepsFound = new WeakMap<Claim, FoundSteps>();
 
 export function withSteps(claim: Claim, { steps: messages, recordConsumer }: wire.ClaimResponse): Try<Claim> {
@@ -39,5 +41,5 @@ export function readStep(op: Op, { name, number, result, resultOmitted, status: 
 
 export function stepMessage({ name, status, number, result, omitted }: StepReport): wire.StepReport {
   const resultOmitted = omitted === "NONE" ? pb.ResultOmitted.UNSPECIFIED : pb.ResultOmitted.TOO_LARGE;
-  return { name, status: stepStatusNames.indexOf(status), number, result, resultOmitted };
+  return { name, status: statusCodes[status], number, result, resultOmitted };
 }

@@ -46,7 +46,9 @@ export class StreamPool implements StreamOwner, Pairing {
 
   readonly call: UnaryCall = (path, headers, body, options) => {
     const unbatched = options.signal !== undefined && path.endsWith("/Save"); // the report of a failure
-    if (!carried.test(path) || unbatched || options.newConnection === true) return this.#config.http(path, headers, body, options);
+    if (!carried.test(path) || unbatched || options.newConnection === true) {
+      return this.#config.http(path, headers, body, options);
+    }
     const { timeoutMs } = options;
     const start = (leftMs: number): Promise<Uint8Array> => this.#start(path, headers, body, leftMs);
     if (this.#replacing === undefined || this.#idle.length > 0) return start(timeoutMs);

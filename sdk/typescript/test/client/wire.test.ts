@@ -211,7 +211,9 @@ test.each([0, 1, 64, 65, 122, 123, 128, 16_377, 16_378, 16_384, 2_097_144, 2_097
       { consumer: "é".repeat(n % 1000), digests: [], onUnavailable: 1, recoverFence: 0n, historyWorker: "", historyTraceId: "" },
     ];
     const w = new Writer(0);
-    const unset = { attemptId: "", historyOperation: "", historyReference: "", observed: false, hasAlternative: false };
+    const unset = {
+      attemptId: "", historyOperation: "", historyReference: "", observed: false, hasAlternative: false, recoveredSteps: [],
+    };
     methods.batchClaim.write(w, { items: items.map((i) => ({ ...i, ...unset, eventId: "e" })) });
     const want = toBinary(
       BatchClaimRequestSchema, create(BatchClaimRequestSchema, { items: items.map((i) => ({ ...i, eventId: "e" })) }),

@@ -10,13 +10,14 @@ import { idempotent as expressIdempotent } from "../../src/express.js";
 import { idempotency } from "../../src/fastify.js";
 import { grantOf, idempotent as fetchIdempotent } from "../../src/fetch.js";
 import { idempotent as honoIdempotent } from "../../src/hono.js";
-import { type Client, type Grant, step } from "../../src/index.js";
+import { type ClaimOptions, type Client, type Grant, step } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 import { createReceiver, headerKey } from "../../src/webhook.js";
-import { closeAll, middlewareOptions, post, serve } from "./apps.js";
+import { closeAll, middlewareOptions, post, problemSlug, serve } from "./apps.js";
 
 afterAll(closeAll);
 
+type Options = { readonly backend: Client } & Pick<ClaimOptions, "stepRecovery">;
 type Handle = (grant: Grant | undefined) => Promise<number>;
 
 function listenerOf(handler: Parameters<typeof getRequestListener>[0]): RequestListener {
@@ -24,30 +25,31 @@ function listenerOf(handler: Parameters<typeof getRequestListener>[0]): RequestL
   return (request, response) => void listener(request, response);
 }
 
-const apps: Record<string, (backend: Client, handle: Handle) => RequestListener | Promise<RequestListener>> = {
-  express: (backend, handle) =>
-    express().use(expressIdempotent(middlewareOptions({ backend })), async (request, response) => {
+const apps: Record<string, (options: Options, handle: Handle) => RequestListener | Promise<RequestListener>> = {
+  express: (options, handle) =>
+    express().use(expressIdempotent(middlewareOptions(options)), async (request, response) => {
       response.status(await handle(grantOf(request))).end();
     }),
-  async fastify(backend, handle) {
+  async fastify(options, handle) {
     const app = fastify();
-    await app.register(idempotency, middlewareOptions({ backend }));
+    await app.register(idempotency, middlewareOptions(options));
     app.addContentTypeParser("*", { parseAs: "buffer" }, (_, body, done) => done(null, body));
     await app.post("/orders", async (request, reply) => reply.code(await handle(grantOf(request))).send()).ready();
     return (request, response) => app.routing(request, response);
   },
-  hono(backend, handle) {
-    const app = new Hono().use(honoIdempotent(middlewareOptions({ backend })));
+  hono(options, handle) {
+    const app = new Hono().use(honoIdempotent(middlewareOptions(options)));
     return listenerOf(app.post("/orders", async (c) => new Response(null, { status: await handle(grantOf(c)) })).fetch);
   },
-  fetch(backend, handle) {
+  fetch(options, handle) {
     const respond = async (request: Request) => new Response(null, { status: await handle(grantOf(request)) });
-    const wrapped = fetchIdempotent(middlewareOptions({ backend }), respond);
+    const wrapped = fetchIdempotent(middlewareOptions(options), respond);
     return listenerOf((request) => wrapped(request));
   },
-  webhook(backend, handle) {
+  webhook(options, handle) {
     const receiver = createReceiver({
-      backend, consumer: "orders", id: headerKey("Idempotency-Key"), sender: () => "shop", logger: { debug: vi.fn(), warn: vi.fn() },
+      ...options, consumer: "orders", id: headerKey("Idempotency-Key"), sender: () => "shop",
+      logger: { debug: vi.fn(), warn: vi.fn() },
       handle: async ({ grant }) => {
         if ((await handle(grant)) !== 200) throw new Error("failed");
       },
@@ -66,7 +68,7 @@ it.each(cases)("a retry repeats no finished step in $name, with $type", async ({
   onTestFinished(() => backend.close());
   const [charge, mail] = [vi.fn(() => "receipt"), vi.fn((receipt: string) => Promise.resolve(receipt))];
   mail.mockRejectedValueOnce(new Error("the mail server is down"));
-  const url = await serve(await create(backend, async (grant) => {
+  const url = await serve(await create({ backend }, async (grant) => {
     const receipt = await step(grant, "charge", charge, { hold: true });
     return step(grant, "mail", () => mail(receipt)).then(() => 200, () => 500);
   }));
@@ -75,4 +77,18 @@ it.each(cases)("a retry repeats no finished step in $name, with $type", async ({
   server.clock.advance(3_600_000);
   expect([await send(), await send()]).toEqual([200, 200]);
   expect([charge.mock.calls.length, mail.mock.calls]).toEqual([1, [["receipt"], ["receipt"]]]);
+});
+
+it.each(Object.entries(apps))("a retry looks an open step up in %s", async (_, create) => {
+  const server = createMemoryServer();
+  const backend = server.client();
+  onTestFinished(() => backend.close());
+  const charge = vi.fn(() => new Error("timeout"));
+  const lookup = vi.fn(() => ({ found: true, value: 200 })).mockRejectedValueOnce(new Error("the provider is down"));
+  const handle: Handle = (grant) => step(grant, "charge", charge, { hold: true }).then(Number, () => 500);
+  const url = await serve(await create({ backend, stepRecovery: { charge: { delayMs: 0, lookup } } }, handle));
+  expect((await post(url)).status).toBeGreaterThanOrEqual(500);
+  server.clock.advance(3_600_000);
+  expect(problemSlug((await post(url)).text)).toBe("in-doubt");
+  expect([(await post(url)).status, charge.mock.calls.length]).toEqual([200, 1]);
 });

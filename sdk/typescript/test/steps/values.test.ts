@@ -39,9 +39,7 @@ test("only the first attempt gets a value that is too large", async () => {
 
 test("a codec keeps the type", async () => {
   const codec = { encode: String, decode: (stored: unknown) => BigInt(String(stored)) };
-  const call = (grant: Grant) => step(grant, "a", () => 5n, { codec });
-  expectTypeOf(call).returns.resolves.toEqualTypeOf<bigint>();
-  expect(await twice(call)).toEqual([5n, 5n]);
+  expect(await twice(async (grant) => (await step(grant, "a", () => BigInt(5), { codec })) + 1n)).toEqual([6n, 6n]);
 });
 
 test("the types show what JSON changes", () => {

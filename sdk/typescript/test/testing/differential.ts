@@ -67,7 +67,8 @@ const reports = (...kinds: ((name: string) => Report)[]) =>
 /** A claim or a recovery, and what its owner does with steps. */
 const stepRound = (n: number): fc.Arbitrary<readonly Op[]> => {
   const owner = { attempt: fc.constant(n), fence: fc.constant(Infinity) };
-  const claim = fc.record({ op: fc.constant("recover"), ...owner, steps: fc.oneof(fc.constant([]), reports(finished, noEffect)) });
+  const lookups = fc.oneof(fc.constant<Report[]>([]), reports(finished, noEffect));
+  const claim = fc.record({ op: fc.constant("recover"), ...owner, steps: lookups });
   const steps = reports(started, started, finished, noEffect, (name) => started(name, 2), (name) => noEffect(name, 2));
   const next: fc.Arbitrary<Op> = fc.oneof(
     { weight: 8, arbitrary: fc.record({ op: fc.constant("steps"), ...owner, steps }) },
@@ -139,7 +140,8 @@ async function runHistory(s: Subject, event: Event, ops: readonly Op[]): Promise
   if (r === undefined) throw new Error("no record");
   const times = [r.leaseUntil, r.expiresAt, r.grantedAt, r.claimedAt].map((time) => time !== undefined);
   const rest = [r.takeover, r.digestSchemes, resultOf(r.result), r.onLeaseLoss, times, summaryOf(r.progress), r.failed];
-  responses.push(summaryOfSteps(r.steps), [State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
+  responses.push(summaryOfSteps(r.steps));
+  responses.push([State[r.state], r.attempt, r.attemptId, rank(r.fence > 0n ? r.fence : undefined), ...rest]);
   return responses;
 }
 

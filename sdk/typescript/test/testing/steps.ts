@@ -69,7 +69,7 @@ export function stepTests(onBoth: OnBoth): void {
     const { owner, save, claim } = await begin(s);
     await save(started("a"), started("b"));
     await s.rpc.release(owner);
-    for (const more of [{}, { recoveredSteps: [finished("a")] }, { record: doneCompletion }]) {
+    for (const more of [{}, { recoveredSteps: [finished("a")] }, { recoveredSteps: [finished("c")] }, { record: doneCompletion }]) {
       expect((await claim({ recoverFence: owner.fence, ...more })).decision).toBe(Decision.IN_DOUBT);
     }
     const { steps } = await claim({ recoverFence: owner.fence, recoveredSteps: [finished("a"), noEffect("b"), finished("c")] });
