@@ -43,6 +43,9 @@ func (r *Request) accountsForSteps(rec *Record) bool {
 		return rec.StepState == NoSteps
 	case rec.StepState != StepOpen:
 		return true
+	case r.Lookups == nil:
+		return false
 	}
-	return r.Lookups != nil && r.Lookups.on(rec).Plan().State != StepOpen
+	p := r.Lookups.on(rec).Plan()
+	return p.Writes() && p.State != StepOpen
 }

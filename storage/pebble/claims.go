@@ -126,15 +126,19 @@ func (s *Store) Get(ctx context.Context, keys []claim.Key) ([]storage.Found, err
 	return withTime(at, found), nil
 }
 
+// stepBytesWhenFull is the largest save of step results that a nearly full disk accepts. A larger one is
+// refused and resent. Without its result, the rest of the event could never run.
+const stepBytesWhenFull = 4 << 10
+
 // Transition implements storage.Store.
 func (s *Store) Transition(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := s.change(ctx, len(ts), func(i int) *claim.Key { return &ts[i].Key },
 		func(i int, cur *claim.Record, at storetime.Reading) (claim.Record, bool, error) {
-			t := ts[i]
-			if t.Kind == claim.SaveSteps && s.disk.dropsBodies() {
-				t.Steps = t.Steps.WithoutResults(claim.StoreFull)
-			}
+			t := &ts[i]
 			next, changed, _ := t.ApplyDated(cur, at.Now, at.Latest())
+			if len(next.StepResults)-len(cur.StepResults) > stepBytesWhenFull && s.disk.dropsBodies() {
+				return claim.Record{}, false, storage.ErrFull
+			}
 			if at.Behind() && !changed && t.Kind == claim.Extend { // after the clock jumped back, store time cannot prove that the lease expired
 				return claim.Record{}, false, storage.ErrClockSuspect
 			}

@@ -193,6 +193,20 @@ func TestLowDiskRejectsNewClaimsThenDropsBodiesButCompletes(t *testing.T) {
 		t.Errorf("completion below FreeClaimsMin = %+v, want it stored with its body", f)
 	}
 	setFreeBytes(99)
+	for size, want := range map[int32]error{100: nil, 5000: storage.ErrFull} {
+		rec := claimEvent("b").Record
+		step := claim.StepReport{Name: fmt.Sprint(size), Status: claim.StepFinished, Result: make([]byte, size)}
+		found, err := s.Transition(ctx, []claim.Transition{{
+			Kind: claim.SaveSteps, Key: rec.Key, Attempt: rec.AttemptID, Fence: rec.Fence,
+			Steps: &claim.StepChange{Base: rec.Steps, Reports: []claim.StepReport{step}, ResultBytesMax: claim.ResultBytesMax},
+		}})
+		if err != nil || !errors.Is(found[0].Err, want) {
+			t.Errorf("step result of %d bytes below FreeBodiesMin = %+v, %v; want the error %v", size, found, err, want)
+		}
+	}
+	if rec := claimEvent("b").Record; len(rec.StepsWithResults()) != 1 || len(rec.StepsWithResults()[0].Result) != 100 {
+		t.Errorf("steps below FreeBodiesMin = %+v, want only the small one, with its result", rec.StepsWithResults())
+	}
 	if f := complete(second); f.Record.State != claim.Completed || f.Record.Completion.Body != nil || f.Record.Completion.Omitted != claim.StoreFull {
 		t.Errorf("completion below FreeBodiesMin = %+v, want its body omitted as StoreFull", f.Record.Completion)
 	}

@@ -81,8 +81,9 @@ func (s *Store) getOrRefuse(ctx context.Context, reqs []claim.Request, refusal e
 	return found, err
 }
 
-// transitionOrOmitResults is transition, except that it stores completions and steps without their results if
+// transitionOrOmitResults is transition, except that it stores completions without their results if
 // the disk is full. They may then fit in existing pages, and what has finished does not run again.
+// A step's result is never omitted, because the rest of its event needs it.
 func (s *Store) transitionOrOmitResults(ctx context.Context, ts []claim.Transition) ([]storage.Found, error) {
 	found, err := s.transition(ctx, ts)
 	if errors.Is(err, storage.ErrFull) {
@@ -98,11 +99,7 @@ func (s *Store) transitionOrOmitResults(ctx context.Context, ts []claim.Transiti
 	for i := range found {
 		t := ts[i]
 		switch {
-		case !errors.Is(found[i].Err, storage.ErrFull):
-			continue
-		case t.Kind == claim.SaveSteps:
-			t.Steps = t.Steps.WithoutResults(claim.StoreFull)
-		case t.Kind != claim.Complete:
+		case !errors.Is(found[i].Err, storage.ErrFull) || t.Kind != claim.Complete:
 			continue
 		case len(t.Completion.Body) > 0:
 			t.Completion = t.Completion.Without(claim.StoreFull)

@@ -86,6 +86,20 @@ func TestFullDiskStoresACompletionWithoutItsBody(t *testing.T) {
 	}
 }
 
+func TestFullDiskRefusesAStepInsteadOfOmittingItsResult(t *testing.T) {
+	t.Parallel()
+	url := dedicatedSchema(t)
+	s := openStore(t, url, nil, time.Hour, nil)
+	rec := mustFind(t, s.InsertOrGet, []claim.Request{matrixRequest(matrixKeys[0], 1)})[0].Record
+	newSQLSession(t, url).run(fillDisk)
+	if _, err := finishStep(5000)(t.Context(), s, rec); !errors.Is(err, storage.ErrFull) {
+		t.Errorf("got %v, want ErrFull", err)
+	}
+	if got := mustFind(t, s.Get, matrixKeys[:1])[0].Record; got.StepState != claim.NoSteps {
+		t.Errorf("got the steps %+v, want none", got.StepsWithResults())
+	}
+}
+
 func TestCheckSpaceFindsAFullDiskAndStoresNothing(t *testing.T) {
 	t.Parallel()
 	cfg := sqlstore.Config{URL: dedicatedSchema(t)}

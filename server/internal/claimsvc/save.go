@@ -59,7 +59,7 @@ func (s *Service) save(ctx context.Context, cs *callState, saves []arbiter.Save)
 	rs := s.arbiter.Save(ctx, saves)
 	for i := range saves {
 		s.noteReply(ctx, cs, &saves[i].Key, &rs[i])
-		if s.cfg.Quotas != nil && saves[i].Release && rs[i].State == claim.Released {
+		if s.cfg.Quotas != nil && saves[i].Release && (rs[i].State == claim.Released || rs[i].State == claim.InDoubt) {
 			s.cfg.Quotas.NoteTransition(cs.Tenant.ID, &claim.Transition{Kind: claim.Release, Key: saves[i].Key}, &rs[i].Reply)
 		}
 	}
