@@ -41,3 +41,16 @@ func TestRecoveryClaimTakesOverOnlyTheInvestigatedGrant(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveryClaimMustCloseEveryOpenStep(t *testing.T) {
+	open := liveRecord()
+	open.applySteps((&StepChange{Reports: []StepReport{{Name: "charge", Status: StepStarted, Number: 1}}}).Plan())
+	for name, want := range map[string]Decision{"charge": Granted, "another": Doubtful} {
+		req := claimBy(otherAttempt, func(r *Request) {
+			r.Recover, r.Lookups = Fence(t0), &StepChange{Reports: []StepReport{{Name: name, Status: StepNoEffect}}, Source: ByLookup}
+		})
+		if _, _, got := decideAndApply(t, open, &req, leaseEnd.Add(time.Second)); got.Decision != want {
+			t.Errorf("after a lookup of %q: %v, want %v", name, got.Decision, want)
+		}
+	}
+}

@@ -131,7 +131,7 @@ func (l *ledger) judgeRun(v *verdict, t *tally, previous, g *grant) {
 	case slices.Contains(h.retried, previous.fence):
 	case t.kills >= killsPerEvent && !sentAgain(l.crashTime(t.lastKill)):
 		v.add(isolation, h, fmt.Sprintf("the event ran at %s, after %d crashes", at, t.kills))
-	case t.kills == killsPerEvent-1 && !waited(l.crashTime(t.lastKill)) && !(g.crashes >= killsPerEvent && sentAgain(g.at)):
+	case t.kills == killsPerEvent-1 && !g.inReplay() && !waited(l.crashTime(t.lastKill)) && !(g.crashes >= killsPerEvent && sentAgain(g.at)):
 		v.add(isolation, h, fmt.Sprintf("the last try at %s did not wait for the retry period", at))
 	case g.inReplay():
 	case t.givenUp && !sentAgain(previous.reportedAt):

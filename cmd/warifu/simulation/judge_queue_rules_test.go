@@ -19,6 +19,8 @@ func TestJudgeHoldsQueueWorkersToTheirPromises(t *testing.T) {
 	}{
 		"three crashes and a last try":     {"", func(y *story) { y.kills(3, m).wait(hour).kills(1, m).dies(consumer.ReasonCrashed) }},
 		"early last try":                   {isolation, func(y *story) { y.kills(4, m).dies(consumer.ReasonCrashed) }},
+		"a replay's last try":              {"", func(y *story) { y.kills(4, m).replayed().dies(consumer.ReasonCrashed) }},
+		"a replay's second last try":       {isolation, func(y *story) { y.kills(5, m).replayed().dies(consumer.ReasonCrashed) }},
 		"a second last try":                {isolation, func(y *story) { y.kills(3, m).wait(hour).kills(2, m).dies(consumer.ReasonCrashed) }},
 		"a try for a message sent again":   {"", func(y *story) { y.kills(3, m).wait(hour).kills(1, m).sentAgain().succeeds() }},
 		"dead letter after three crashes":  {unattended, func(y *story) { y.kills(3, m).dies(consumer.ReasonCrashed) }},
@@ -99,6 +101,14 @@ func (y *story) wait(d time.Duration) *story {
 
 func (y *story) sentAgain() *story {
 	y.count = 1
+	return y
+}
+
+// replayed makes all runs so far those of a replay of dead letters, which has no retry period.
+func (y *story) replayed() *story {
+	for _, d := range y.h.runFrom {
+		d.queue = replayable
+	}
 	return y
 }
 
