@@ -76,18 +76,18 @@ async def _deliver[T](
     delivery: Delivery[T], handler: Callable[[Grant], Awaitable[T]], shared: LoopState, turn: Turn
 ) -> Result[T]:
     with closing(delivery):
-        step = await shared.claimed(delivery.start(delivery.claim()))
+        stage = await shared.claimed(delivery.start(delivery.claim()))
         shared.end_turn(turn)  # a lookup or handler may be slow, or deliver another event
-        if isinstance(step, Doubt):
-            found = await _look_up(step)
-            step = await shared.result(delivery.start(delivery.recover(step, found)))
-        if isinstance(step, Grant):
-            with delivery.handling(step) as finish:
-                async with _LeaseWatch(step):
-                    value = handler(step)  # a plain function has already had its effect
+        if isinstance(stage, Doubt):
+            found = await _look_up(stage)
+            stage = await shared.result(delivery.start(delivery.recover(stage, found)))
+        if isinstance(stage, Grant):
+            with delivery.handling(stage) as finish:
+                async with _LeaseWatch(stage):
+                    value = handler(stage)  # a plain function has already had its effect
                     finish(await value if inspect.isawaitable(value) else cast(T, value))
-            step = await shared.result(delivery.start(delivery.confirm()))
-        return unless_rejected(step)
+            stage = await shared.result(delivery.start(delivery.confirm()))
+        return unless_rejected(stage)
 
 
 async def _look_up(doubt: Doubt) -> object:

@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal
 
-from warifu import _steps, _threads, _wire
+from warifu import _flow, _threads, _wire
 from warifu._errors import WarifuError
 from warifu._event import Event
+from warifu._flow import Background, Flow, Pause, Task
 from warifu._result import Stored, log
 from warifu._scheduler import Job
-from warifu._steps import Background, Pause, Steps, Task
 
 ReportKind = Literal["completion", "release", "abandoned attempt", "unprotected run"]
 
@@ -85,7 +85,7 @@ class Backlog:
         with self._lock:
             return list(self._by_event.get((event.consumer, event.id), ()))
 
-    def confirm(self, report: Report, until: float) -> Steps[None]:
+    def confirm(self, report: Report, until: float) -> Flow[None]:
         """Sends a report until the server answers or the time has come. The background then takes over."""
         while not (yield from self.send(report)) and (left := until - time.monotonic()) > 0:
             if left < report.delay:
@@ -94,7 +94,7 @@ class Backlog:
             self._schedule(report, report.delay + _TAKEOVER_DELAY)
             yield Pause(report.delay)
 
-    def send(self, report: Report) -> Steps[bool]:
+    def send(self, report: Report) -> Flow[bool]:
         """Sends a report once, and returns whether the server answered."""
         if report not in self._jobs:
             return report.answered
@@ -135,7 +135,7 @@ class Backlog:
                 self._remove(report)
             _log_unrecorded(report)
 
-    def _send_last(self, report: Report, until: float) -> Steps[None]:
+    def _send_last(self, report: Report, until: float) -> Flow[None]:
         while not (yield from self.send(report)) and report in self._jobs and time.monotonic() < until:
             yield Pause(0.2)
 
@@ -156,17 +156,17 @@ class Backlog:
             del self._by_event[key]
 
 
-def _call(report: Report) -> Steps[str]:
+def _call(report: Report) -> Flow[str]:
     """Returns the event's state."""
     method = _METHODS.get(report.kind, "Reconcile")
     try:
-        answer = yield from _steps.call(method, report.request)
+        answer = yield from _flow.call(method, report.request)
     except WarifuError as error:
         # The consumer's limit or a proxy's has refused the result. The outcome alone still prevents a repeat.
         if error.kind != "INVALID" or not _is_final(error) or report.stored is None:
             raise
         report.request = report.request | {"completion": _wire.completion(report.stored, omit=True)}
-        answer = yield from _steps.call(method, report.request)
+        answer = yield from _flow.call(method, report.request)
     state = answer.enum("state", "STATE_")
     if method == "Reconcile":
         if finding := answer.get("findingId", ""):

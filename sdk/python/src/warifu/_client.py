@@ -58,16 +58,16 @@ class Client(BaseClient, AbstractContextManager["Client"]):
             refuse_transaction()
         delivery: Delivery[T] = Delivery(self._engine(), event, handler, options)
         with closing(delivery):
-            step = delivery.run(delivery.claim())
-            if isinstance(step, Doubt):
+            stage = delivery.run(delivery.claim())
+            if isinstance(stage, Doubt):
                 with looking_up():
-                    found = step.look_up()
-                step = delivery.run(delivery.recover(step, found))
-            if isinstance(step, Grant):
-                with delivery.handling(step) as finish:
-                    finish(handler(step))
-                step = delivery.run(delivery.confirm())
-            return unless_rejected(step)
+                    found = stage.look_up()
+                stage = delivery.run(delivery.recover(stage, found))
+            if isinstance(stage, Grant):
+                with delivery.handling(stage) as finish:
+                    finish(handler(stage))
+                stage = delivery.run(delivery.confirm())
+            return unless_rejected(stage)
 
     def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]

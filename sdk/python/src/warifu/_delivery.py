@@ -1,4 +1,4 @@
-"""One delivery of an event, from its claim to its completion. Both clients run these steps."""
+"""One delivery of an event, from its claim to its completion. Both clients run these flows."""
 
 import random
 import uuid
@@ -16,10 +16,10 @@ from warifu._codec import Codec, handler_codec
 from warifu._engine import Engine
 from warifu._errors import Reject, Retryable, WarifuError, handler_failure
 from warifu._event import Event
+from warifu._flow import Flow, Pause, Task, deadline
 from warifu._lease import Grant, Lease, running
 from warifu._recovery import Doubt, Found, Recovery
 from warifu._result import Result, Stored
-from warifu._steps import Pause, Steps, Task, deadline
 
 _CLAIM_TRIES = 3
 _DECISIONS = {
@@ -38,7 +38,7 @@ class Options(TypedDict, total=False):
 
 
 class Delivery[T]:
-    """Pass the steps of `claim`, `recover` and `confirm` to `run` or `start`. Call `close` at the end, whatever happened."""
+    """Pass the flows of `claim`, `recover` and `confirm` to `run` or `start`. Call `close` at the end, whatever happened."""
 
     def __init__(self, engine: Engine, event: Event, handler: Callable[..., object], options: Options) -> None:
         if unknown := options.keys() - Options.__optional_keys__:
@@ -56,20 +56,20 @@ class Delivery[T]:
         self._known = False  # the event has run or may be running, here or elsewhere
         self._lease: Lease | None = None
         self._report: Report | None = None
-        self._task: Task[object] | None = None  # the last steps that ran in the background
+        self._task: Task[object] | None = None  # the last flow that ran in the background
         self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
         self._may_fail_open = engine.enter(event)
 
-    def run[R](self, steps: Steps[R]) -> R:
-        """Blocks until the steps have ended."""
-        return self.start(steps).wait() if self._engine.batching else self._engine.run_here(steps)
+    def run[R](self, flow: Flow[R]) -> R:
+        """Blocks until the flow has ended."""
+        return self.start(flow).wait() if self._engine.batching else self._engine.run_here(flow)
 
-    def start[R](self, steps: Steps[R]) -> Task[R]:
-        task = self._engine.background.start(steps)
+    def start[R](self, flow: Flow[R]) -> Task[R]:
+        task = self._engine.background.start(flow)
         self._task = task
         return task
 
-    def claim(self) -> Steps[Result[T] | Grant | Doubt]:
+    def claim(self) -> Flow[Result[T] | Grant | Doubt]:
         answered = True
         for report in self._engine.backlog.of(self._event):  # the server may not know how earlier attempts ended
             answered = answered and (yield from self._engine.backlog.send(report))
@@ -84,7 +84,7 @@ class Delivery[T]:
             raise WarifuError("IN_PROGRESS", "an earlier attempt's effect may still appear", retry_after=left)
         return Doubt(partial(recovery.lookup, self._event), doubt.get("fence", ""))
 
-    def recover(self, doubt: Doubt, found: object) -> Steps[Result[T] | Grant]:
+    def recover(self, doubt: Doubt, found: object) -> Flow[Result[T] | Grant]:
         """`found` is what the lookup returned."""
         fields: _wire.Body = {"recoverFence": doubt.fence}
         if found is None:
@@ -136,7 +136,7 @@ class Delivery[T]:
         finally:
             running.reset(token)
 
-    def confirm(self) -> Steps[Result[T]]:
+    def confirm(self) -> Flow[Result[T]]:
         """Sends the handler's outcome. It waits for a completion while the lease lasts, and then leaves it queued."""
         report = self._report
         if report and report.kind != "unprotected run":
@@ -150,7 +150,7 @@ class Delivery[T]:
         return self.end
 
     def close(self) -> None:
-        """After a cancellation, steps may still be waiting for the server. The delivery then ends with them."""
+        """After a cancellation, a flow may still be waiting for the server. The delivery then ends with it."""
         if self._task:
             self._task.on_done(self._end)
         else:
@@ -163,7 +163,7 @@ class Delivery[T]:
             self._add_report("abandoned attempt", {"evidence": "EVIDENCE_NOT_STARTED"})
         self._engine.leave(self._event, known=self._known)
 
-    def _send_claim(self, fields: _wire.Body) -> Steps[Call]:
+    def _send_claim(self, fields: _wire.Body) -> Flow[Call]:
         """Returns the try that got an answer."""
         request = self._identity | self._lease_field | fields | {"digests": _wire.digests(self._event)}
         if self._event.time:

@@ -7,13 +7,13 @@ import time
 from collections import Counter, OrderedDict
 from weakref import WeakSet
 
-from warifu import _gevent, _steps, _threads
+from warifu import _flow, _gevent, _threads
 from warifu._backlog import Backlog
 from warifu._calls import Transport
 from warifu._errors import WarifuError
 from warifu._event import Event
+from warifu._flow import Background, Flow
 from warifu._loop import LoopState
-from warifu._steps import Background, Steps
 
 _KNOWN_MAX = 65_536
 _POLICY_KEPT = 30
@@ -42,11 +42,11 @@ class Engine:
         """Whether a blocking caller leaves its calls to the background. Another greenlet could block a greenlet's call."""
         return len(self._deliveries) > _UNBATCHED_MAX or _gevent.patched()
 
-    def run[T](self, steps: Steps[T]) -> T:
-        return self.background.start(steps).wait() if self.batching else self.run_here(steps)
+    def run[T](self, flow: Flow[T]) -> T:
+        return self.background.start(flow).wait() if self.batching else self.run_here(flow)
 
-    def run_here[T](self, steps: Steps[T]) -> T:
-        return _steps.run_here(steps, self._transport)
+    def run_here[T](self, flow: Flow[T]) -> T:
+        return _flow.run_here(flow, self._transport)
 
     def enter(self, event: Event) -> bool:
         """Counts a delivery, and returns whether it may fail open: this client neither runs its event nor knows it."""
@@ -70,11 +70,11 @@ class Engine:
             if not self._deliveries[key]:
                 del self._deliveries[key]
 
-    def require_hold(self, consumer: str) -> Steps[None]:
+    def require_hold(self, consumer: str) -> Flow[None]:
         """Under REGRANT, the server would grant a crashed attempt's event without any lookup."""
         if self._hold_until.get(consumer, 0) > time.monotonic():
             return
-        policy = (yield from _steps.call("GetPolicy", {"consumer": consumer})).child("policy")
+        policy = (yield from _flow.call("GetPolicy", {"consumer": consumer})).child("policy")
         if policy.enum("onLeaseLoss", "ON_LEASE_LOSS_") != "HOLD":
             raise WarifuError("PERMISSION_DENIED", f"recovery needs the consumer {consumer} to have the policy HOLD")
         self._hold_until[consumer] = time.monotonic() + _POLICY_KEPT

@@ -11,7 +11,7 @@ from urllib3.exceptions import ConnectTimeoutError, HTTPError, ReadTimeoutError
 
 from warifu import _threads
 from warifu._errors import ErrorKind, WarifuError
-from warifu._steps import deadline
+from warifu._flow import deadline
 from warifu._wire import Message, server_error
 
 _IDLE_CONNECTIONS_MAX = 32

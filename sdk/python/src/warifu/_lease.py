@@ -10,8 +10,8 @@ from warifu import _threads, _wire
 from warifu._calls import Call
 from warifu._errors import WarifuError
 from warifu._event import Event
+from warifu._flow import Background, Flow
 from warifu._result import log
-from warifu._steps import Background, Steps
 
 _RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
 
@@ -53,7 +53,7 @@ class Lease:
             self._last = Call("Extend", self._request)
             self._background.start(self._renew(self._last))
 
-    def _renew(self, call: Call) -> Steps[None]:
+    def _renew(self, call: Call) -> Flow[None]:
         yield call
         try:
             answer = call.answer()

@@ -6,7 +6,7 @@ from collections import deque
 from contextlib import suppress
 
 from warifu._errors import WarifuError
-from warifu._steps import Task
+from warifu._flow import Task
 
 _CLAIMS_MAX = 256  # enough to fill the batches, and few enough that one pass of the loop stays short
 

@@ -1,6 +1,6 @@
-"""Runs steps: generators that yield each call and pause that they need, and do no I/O themselves.
+"""Runs flows: generators that yield each call and pause that they need, and do no I/O themselves.
 
-The same steps thus run on a caller's thread, or in the background, where their calls are merged into batches.
+The same flow thus runs on a caller's thread, or in the background, where its calls are merged into batches.
 """
 
 import math
@@ -27,31 +27,31 @@ class Pause:
     seconds: float
 
 
-type Steps[T] = Generator[Call | Pause, None, T]
+type Flow[T] = Generator[Call | Pause, None, T]
 
 
-def call(method: str, request: Body) -> Steps[Message]:
+def call(method: str, request: Body) -> Flow[Message]:
     yield (one := Call(method, request))
     return one.answer()
 
 
-def run_here[T](steps: Steps[T], transport: Transport) -> T:
+def run_here[T](flow: Flow[T], transport: Transport) -> T:
     while True:
         try:
-            step = next(steps)
+            need = next(flow)
         except StopIteration as end:
             return cast(T, end.value)
-        if isinstance(step, Pause):
-            time.sleep(max(min(step.seconds, deadline.get() - time.monotonic()), 0))
+        if isinstance(need, Pause):
+            time.sleep(max(min(need.seconds, deadline.get() - time.monotonic()), 0))
         else:
-            _calls.exchange(transport, [step])
+            _calls.exchange(transport, [need])
 
 
 class Task[T]:
-    """Steps that run in the background to their end, even if nobody waits for them any more."""
+    """A flow that runs in the background to its end, even if nobody waits for it any more."""
 
-    def __init__(self, steps: Steps[T], dispatcher: Dispatcher, scheduler: Scheduler) -> None:
-        self._steps, self._dispatcher, self._scheduler = steps, dispatcher, scheduler
+    def __init__(self, flow: Flow[T], dispatcher: Dispatcher, scheduler: Scheduler) -> None:
+        self._flow, self._dispatcher, self._scheduler = flow, dispatcher, scheduler
         self._callbacks: list[Callable[[], object]] = []
         self._value: T | None = None
         self.error: Exception | None = None
@@ -78,10 +78,10 @@ class Task[T]:
 
     def _advance(self) -> None:
         try:
-            step = next(self._steps)
-            if isinstance(step, Pause):
-                return self._scheduler.add(self._advance, step.seconds)
-            return self._dispatcher.submit(step, self._advance)
+            need = next(self._flow)
+            if isinstance(need, Pause):
+                return self._scheduler.add(self._advance, need.seconds)
+            return self._dispatcher.submit(need, self._advance)
         except StopIteration as end:
             self._value = end.value
         except Exception as error:
@@ -107,5 +107,5 @@ class Background:
         self.scheduler = Scheduler()
         self.dispatcher = Dispatcher(transport, self.scheduler, timeout)
 
-    def start[T](self, steps: Steps[T]) -> Task[T]:
-        return Task(steps, self.dispatcher, self.scheduler)
+    def start[T](self, flow: Flow[T]) -> Task[T]:
+        return Task(flow, self.dispatcher, self.scheduler)
