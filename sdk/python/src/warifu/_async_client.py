@@ -15,7 +15,7 @@ from warifu._delivery import Delivery, Options
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._lease import Grant
 from warifu._loop import LoopState, Turn
-from warifu._recovery import Doubt, looking_up
+from warifu._recovery import Doubt, Lookup, looking_up
 from warifu._result import Result
 from warifu._transactions import refuse_transaction_async
 
@@ -79,8 +79,8 @@ async def _deliver[T](
         stage = await shared.claimed(delivery.start(delivery.claim()))
         shared.end_turn(turn)  # a lookup or handler may be slow, or deliver another event
         if isinstance(stage, Doubt):
-            found = await _look_up(stage)
-            stage = await shared.result(delivery.start(delivery.recover(stage, found)))
+            answers = [await _look_up(lookup) for lookup in stage.lookups]
+            stage = await shared.result(delivery.start(delivery.recover(stage, answers)))
         if isinstance(stage, Grant):
             with delivery.handling(stage) as finish:
                 async with _LeaseWatch(stage):
@@ -90,9 +90,9 @@ async def _deliver[T](
         return unless_rejected(stage)
 
 
-async def _look_up(doubt: Doubt) -> object:
-    with looking_up():
-        found = await asyncio.to_thread(doubt.look_up)
+async def _look_up(lookup: Lookup) -> object:
+    with looking_up(lookup.step):
+        found = await asyncio.to_thread(lookup.call)
         return await asyncio.wait_for(found, _LOOKUP_TIMEOUT) if isinstance(found, Awaitable) else found
 
 

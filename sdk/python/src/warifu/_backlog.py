@@ -2,6 +2,7 @@
 
 import random
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -13,15 +14,19 @@ from warifu._event import Event
 from warifu._flow import Background, Flow, Pause, Task
 from warifu._result import Stored, log
 from warifu._scheduler import Job
+from warifu._step_report import StepReport
 
-ReportKind = Literal["completion", "release", "abandoned attempt", "unprotected run"]
+ReportKind = Literal["completion", "release", "step", "abandoned attempt", "unprotected run"]
 
 _REPORTS_MAX = 20_000
 _BODY_BYTES_MAX = 64 << 20
 _RESEND_FOR = 24 * 3600
 _ABANDON_FOR = 3600
 _TAKEOVER_DELAY = 1  # after so many seconds, the background sends a report whose caller is stuck or interrupted
-_METHODS = {"completion": "Complete", "release": "Release"}
+_METHODS = {"completion": "Complete", "release": "Release", "step": "Save"}
+# The server records no unprotected run while another attempt holds its event. Freeing an event before it knows that
+# a start had no effect would put it in doubt.
+_SENT_FIRST = {"unprotected run": "abandoned attempt", "release": "step", "abandoned attempt": "step"}
 
 
 @dataclass(eq=False)
@@ -31,11 +36,17 @@ class Report:
     request: _wire.Body
     owner: object  # keeps the engine of a dropped client alive, so that the exit handler finds this report
     stored: Stored | None = None  # the outcome of a handler that finished
+    step: StepReport | None = None
+    on_refusal: Callable[[], None] | None = None  # runs before the event's next claim can be sent
     created: float = field(default_factory=time.monotonic)
-    due: float = 0  # for a completion, when its lease ends, so that another attempt could repeat the effect
+    due: float = 0  # for a completion or a step's result, when its lease ends, so that another attempt could repeat the effect
     answered: bool = False
     delay: float = 0  # the seconds between the last send and the next
     error: WarifuError | None = None  # the last failure; once the report is answered, why the server refused it
+
+    @property
+    def size(self) -> int:
+        return len(self.stored.body if self.stored else self.step.result if self.step else b"")
 
 
 def resend_delay(report: Report, error: WarifuError | None, state: str, age: float) -> float | None:
@@ -71,14 +82,14 @@ class Backlog:
         return len(self._jobs) >= _REPORTS_MAX or self._bytes >= _BODY_BYTES_MAX
 
     def add(self, report: Report) -> None:
-        """Keeps a report until it is answered. The caller sends a completion or a release itself, with `confirm`."""
+        """Keeps a report until it is answered. The caller sends a completion, release or step itself, with `confirm`."""
         if report.kind == "abandoned attempt" and len(self._jobs) >= _REPORTS_MAX // 2:
             log.warning("too many abandoned attempts; a lease of %s is left to expire", report.event.consumer)
             return
         with self._lock:
             self._jobs[report] = partial(self._resend, report)
             self._by_event.setdefault((report.event.consumer, report.event.id), []).append(report)
-            self._bytes += len(report.stored.body) if report.stored else 0
+            self._bytes += report.size
         self._schedule(report, _TAKEOVER_DELAY if report.kind in _METHODS else 0)
 
     def of(self, event: Event) -> list[Report]:
@@ -98,17 +109,16 @@ class Backlog:
         """Sends a report once, and returns whether the server answered."""
         if report not in self._jobs:
             return report.answered
-        if report.kind == "unprotected run":  # the server records none while another attempt holds its event
-            for other in self.of(report.event):
-                if other.kind == "abandoned attempt" and not (yield from self.send(other)):
-                    break
         error, state = None, ""
         try:
+            yield from self._send_earlier(report)
             state = yield from _call(report)
         except WarifuError as failure:
             error = failure
         delay = resend_delay(report, error, state, time.monotonic() - report.created)
         answered = error is None or delay is None
+        if error and answered and report.on_refusal:
+            report.on_refusal()
         with self._lock:
             if report not in self._jobs:  # a concurrent send has ended it
                 return report.answered
@@ -135,6 +145,14 @@ class Backlog:
                 self._remove(report)
             _log_unrecorded(report)
 
+    def _send_earlier(self, report: Report) -> Flow[None]:
+        for other in self.of(report.event) if report.kind in _SENT_FIRST else ():
+            if other.kind != _SENT_FIRST[report.kind] or (yield from self.send(other)):
+                continue
+            if other.step:
+                raise unsaved_step(other)
+            return
+
     def _send_last(self, report: Report, until: float) -> Flow[None]:
         while not (yield from self.send(report)) and report in self._jobs and time.monotonic() < until:
             yield Pause(0.2)
@@ -149,11 +167,19 @@ class Backlog:
 
     def _remove(self, report: Report) -> None:
         self._background.scheduler.remove(self._jobs.pop(report))
-        self._bytes -= len(report.stored.body) if report.stored else 0
+        self._bytes -= report.size
         key = report.event.consumer, report.event.id
         self._by_event[key].remove(report)
         if not self._by_event[key]:
             del self._by_event[key]
+
+
+def unsaved_step(report: Report) -> WarifuError:
+    """Returns the error of a call that was not sent, because the report of a step must precede it."""
+    cause = report.error or WarifuError("UNAVAILABLE", "the server has not answered")
+    error = WarifuError(cause.kind, f"an earlier step is not yet saved: {cause.message}", retry_after=cause.retry_after)
+    error.not_applied = True
+    return error
 
 
 def _call(report: Report) -> Flow[str]:
@@ -163,25 +189,24 @@ def _call(report: Report) -> Flow[str]:
         answer = yield from _flow.call(method, report.request)
     except WarifuError as error:
         # The consumer's limit or a proxy's has refused the result. The outcome alone still prevents a repeat.
-        if error.kind != "INVALID" or not _is_final(error) or report.stored is None:
+        if error.kind != "INVALID" or not _is_final(error) or not (report.stored or report.step):
             raise
-        report.request = report.request | {"completion": _wire.completion(report.stored, omit=True)}
+        if report.stored:
+            report.request = report.request | {"completion": _wire.completion(report.stored, omit=True)}
+        elif report.step:
+            report.request = report.request | {"steps": [report.step.without_result().message()]}
         answer = yield from _flow.call(method, report.request)
     state = answer.enum("state", "STATE_")
     if method == "Reconcile":
         if finding := answer.get("findingId", ""):
             log.warning("an unprotected run of %s needs review; see finding %s", report.event.consumer, finding)
         return state
-    match answer.enum("status", "STATUS_"):
-        case "OK":
-            return state
-        case "STALE" | "RESULT_CONFLICT" as kind:
-            raise WarifuError(kind, f"the {report.kind} was not stored, and the event is {state}")
-        case _:
-            raise _wire.malformed("status")
+    _wire.check_status(answer, report.kind)
+    return state
 
 
 def _log_unrecorded(report: Report) -> None:
-    if not report.answered or (report.stored and report.error):
+    had_effect = report.stored or (report.step and report.step.status == "FINISHED")
+    if not report.answered or (had_effect and report.error):
         event = report.event
         log.error("the %s of event %s of %s was not recorded: %s", report.kind, event.id, event.consumer, report.error)

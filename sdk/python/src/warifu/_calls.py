@@ -26,6 +26,7 @@ _BATCHES = {
     "Claim": _Batch("BatchClaim", "claim"),
     "Complete": _Batch("BatchComplete", "complete"),
     "Extend": _Batch("Extend", "extend"),
+    "Save": _Batch("Save", "save"),
     "Reconcile": _Batch("Reconcile", "reconcile"),
 }
 
@@ -45,11 +46,17 @@ class Call:
         self.method, self.request, self.text = method, request, _encode(request)
         self.alone = method not in _BATCHES  # it needs a request of its own
         self.sent = 0.0  # on the monotonic clock; 0 until it is sent
+        self.refetching = False  # a batch has decided this claim, but has left a result out
         self.end: Message | WarifuError | None = None
 
     @property
     def queued(self) -> bool:
         return not self.sent and self.end is None
+
+    def refetch(self) -> None:
+        """The event has had effects, so its second claim must not fail open."""
+        self.request = self.request | {"onUnavailable": "ON_UNAVAILABLE_FAIL_CLOSED"}
+        self.text, self.refetching = _encode(self.request), True
 
     def answer(self) -> Message:
         if isinstance(self.end, Message):
@@ -68,7 +75,10 @@ def exchange(transport: Transport, calls: Sequence[Call]) -> None:
         # One malformed item, or a proxy's size limit, must not fail the other events for good.
         answers = [] if batched and error.kind == "INVALID" else [_copy(error) for _ in calls]
     for call, answer in zip(calls, answers, strict=False):
-        call.end = None if batched and _lacks_result(answer) else answer
+        if batched and _lacks_result(answer):
+            call.refetch()
+        else:
+            call.end = answer
     for call in calls:
         call.alone = call.alone or call.end is None
 
@@ -89,7 +99,7 @@ def _post(transport: Transport, calls: Sequence[Call]) -> list[Message | WarifuE
 
 def _checked(answer: Message, call: Call) -> Message:
     """A proxy that mixes up responses must not grant or complete another event."""
-    if call.method not in ("Extend", "Reconcile") and answer.fields.get("protocolVersion") != 1:  # their items have none
+    if call.method not in ("Extend", "Save", "Reconcile") and answer.fields.get("protocolVersion") != 1:  # their items have none
         raise malformed("protocol version")
     if any(answer.fields.get(name) != call.request.get(name) for name in ("consumer", "eventId")):
         raise malformed("event")
@@ -98,8 +108,11 @@ def _checked(answer: Message, call: Call) -> Message:
 
 def _lacks_result(answer: Message | WarifuError) -> bool:
     """The stored results in one response have a size limit."""
-    result = answer.fields.get("result") if isinstance(answer, Message) else None
-    return isinstance(result, dict) and result.get("resultOmitted") == "RESULT_OMITTED_BATCH_BUDGET"
+    if not isinstance(answer, Message):
+        return False
+    steps = answer.fields.get("steps")
+    results = [answer.fields.get("result"), *(steps if isinstance(steps, list) else ())]
+    return any(isinstance(one, dict) and one.get("resultOmitted") == "RESULT_OMITTED_BATCH_BUDGET" for one in results)
 
 
 def _copy(error: WarifuError) -> WarifuError:

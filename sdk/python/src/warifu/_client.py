@@ -15,7 +15,7 @@ from warifu._engine import Engine
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import HttpTransport
 from warifu._lease import Grant
-from warifu._recovery import Doubt, looking_up
+from warifu._recovery import Doubt, Lookup, looking_up
 from warifu._result import Result
 from warifu._transactions import refuse_transaction
 
@@ -60,9 +60,8 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         with closing(delivery):
             stage = delivery.run(delivery.claim())
             if isinstance(stage, Doubt):
-                with looking_up():
-                    found = stage.look_up()
-                stage = delivery.run(delivery.recover(stage, found))
+                answers = [_look_up(lookup) for lookup in stage.lookups]
+                stage = delivery.run(delivery.recover(stage, answers))
             if isinstance(stage, Grant):
                 with delivery.handling(stage) as finish:
                     finish(handler(stage))
@@ -100,6 +99,11 @@ class Client(BaseClient, AbstractContextManager["Client"]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _look_up(lookup: Lookup) -> object:
+    with looking_up(lookup.step):
+        return lookup.call()
 
 
 def unless_rejected[T](result: Result[T]) -> Result[T]:

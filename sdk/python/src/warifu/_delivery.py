@@ -1,27 +1,26 @@
 """One delivery of an event, from its claim to its completion. Both clients run these flows."""
 
-import random
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
 from typing import Literal, TypedDict
 
-from warifu import _result, _wire
-from warifu._backlog import Report, ReportKind
+from warifu import _flow, _recovery, _result, _wire
+from warifu._backlog import Report, ReportKind, unsaved_step
 from warifu._calls import Call
 from warifu._codec import Codec, handler_codec
 from warifu._engine import Engine
-from warifu._errors import Reject, Retryable, WarifuError, handler_failure
+from warifu._errors import Reject, Retryable, StepError, WarifuError, handler_failure, open_step_error
 from warifu._event import Event
 from warifu._flow import Flow, Pause, Task, deadline
 from warifu._lease import Grant, Lease, running
-from warifu._recovery import Doubt, Found, Recovery
+from warifu._recovery import Doubt, Recovery
 from warifu._result import Result, Stored
+from warifu._step_report import running_step
+from warifu._step_run import StepRun, running_steps
 
-_CLAIM_TRIES = 3
 _DECISIONS = {
     "IN_PROGRESS": "another attempt holds the lease",
     "IN_DOUBT": "an earlier attempt's outcome is unknown; resolve it with 'warifu claims resolve'",
@@ -34,6 +33,7 @@ class Options(TypedDict, total=False):
     lease: float | None  # in seconds; the default is the consumer's
     codec: Codec  # the default follows the handler's return annotation
     recovery: Recovery | None
+    step_recovery: Mapping[str, Recovery] | None  # the lookups of held steps, by name
     outside_transaction: bool  # no rollback of the caller's open transaction can undo the effect
 
 
@@ -45,6 +45,8 @@ class Delivery[T]:
             raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
         if (lease := options.get("lease")) is not None and not 1 <= lease <= 86400:
             raise ValueError("lease must be between 1 s and 24 h")
+        if (by_step := options.get("step_recovery")) and not _recovery.is_step_recovery(by_step):
+            raise TypeError("step_recovery must map step names to warifu.Recovery")
         self._engine, self._event, self._options = engine, event, options
         self._codec = options.get("codec") or handler_codec(handler)
         self._lease_field: _wire.Body = {"lease": f"{lease:.3f}s"} if lease else {}
@@ -55,6 +57,7 @@ class Delivery[T]:
         self._unanswered = False  # a try of the claim may still arrive
         self._known = False  # the event has run or may be running, here or elsewhere
         self._lease: Lease | None = None
+        self._steps: StepRun  # set with the grant
         self._report: Report | None = None
         self._task: Task[object] | None = None  # the last flow that ran in the background
         self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
@@ -75,22 +78,25 @@ class Delivery[T]:
             answered = answered and (yield from self._engine.backlog.send(report))
             if report.stored and not answered:
                 return self._replay_unconfirmed(report, report.stored)
+            if report.step and not answered:  # the next grant would repeat it
+                raise unsaved_step(report)
         if recovery := self._options.get("recovery"):
             yield from self._engine.require_hold(self._event.consumer)
         call = yield from self._send_claim({})
-        if not recovery or not (doubt := call.answer().child("doubt")).fields:
+        if not call.answer().child("doubt").fields:
             return self._decide(call)
-        if (left := recovery.delay - doubt.seconds("age")) > 0:
-            raise WarifuError("IN_PROGRESS", "an earlier attempt's effect may still appear", retry_after=left)
-        return Doubt(partial(recovery.lookup, self._event), doubt.get("fence", ""))
+        doubt = _recovery.doubt_of(self._event, call.answer(), recovery, self._options.get("step_recovery") or {})
+        return doubt or self._decide(call)
 
-    def recover(self, doubt: Doubt, found: object) -> Flow[Result[T] | Grant]:
-        """`found` is what the lookup returned."""
+    def recover(self, doubt: Doubt, answers: Sequence[object]) -> Flow[Result[T] | Grant]:
+        """`answers` are what the lookups returned."""
         fields: _wire.Body = {"recoverFence": doubt.fence}
-        if found is None:
+        if doubt.open_steps:
+            fields["recoveredSteps"] = _recovery.recovered_steps(doubt.open_steps, answers)
+        if doubt.open_steps or (found := _recovery.checked(answers[0])) is None:
             return self._decide((yield from self._send_claim(fields)))
-        if not isinstance(found, Found):
-            raise WarifuError("IN_DOUBT", f"the lookup must return Found or None, not {type(found).__name__}")
+        if doubt.has_steps:
+            raise WarifuError("IN_DOUBT", "the lookup has found the effect, but it cannot complete an event that has steps")
         result: Result[T] = _result.fresh("SUCCEEDED", found.value, self._codec)
         try:
             call = yield from self._send_claim(fields | {"record": _wire.completion(result.stored, omit=False)})
@@ -113,28 +119,44 @@ class Delivery[T]:
         def finish(value: object, outcome: _result.Outcome = "SUCCEEDED") -> None:
             self.end = _result.fresh(outcome, value, self._codec, unprotected=grant.unprotected)
             self._report_run(grant, started, self.end.stored)
+            self._engine.unsaved_steps.forget(self._event)
 
-        token = running.set(grant)
+        tokens = running.set(grant), running_steps.set(self._steps), running_step.set(None)
         try:
-            yield finish
+            try:
+                yield finish
+            finally:
+                self._steps.end()
         except Reject as rejection:
             finish(rejection.value, "REJECTED")
-        except Retryable as cause:
-            self.end = handler_failure(cause)
-            self.end.__cause__ = cause
-            self._known = False
-            if grant.unprotected or self._unanswered:
-                self._state = "unused"
-            if not grant.unprotected:
-                self._report = self._add_report("release", {"fence": str(grant.fence)})
         except BaseException as cause:
+            steps = self._steps.summary()
+            if isinstance(cause, Retryable | StepError) and not steps.unknown:
+                self.end = handler_failure(cause, released=True)
+                self._release(grant, started, after_steps=steps.finished)
+                return
             if self._report is None:
                 self._report_run(grant, started, None)
-            if isinstance(cause, WarifuError) and cause.kind != "LEASE_LOST":
-                raise handler_failure(cause) from cause
+            if steps.open and isinstance(cause, Exception):
+                raise open_step_error(steps.open) from cause
+            if isinstance(cause, Retryable | StepError) or (isinstance(cause, WarifuError) and cause.kind != "LEASE_LOST"):
+                raise handler_failure(cause, released=False) from cause
             raise
         finally:
-            running.reset(token)
+            running.reset(tokens[0])
+            running_steps.reset(tokens[1])
+            running_step.reset(tokens[2])
+
+    def _release(self, grant: Grant, started: datetime, *, after_steps: bool) -> None:
+        if grant.unprotected and after_steps:  # no record has those steps, so the journal must keep the run
+            self._known = False
+            self._report_run(grant, started, None)
+            return
+        self._known = after_steps  # an unprotected run would repeat them
+        if grant.unprotected or self._unanswered:
+            self._state = "unused"
+        if not grant.unprotected:
+            self._report = self._add_report("release", {"fence": str(grant.fence)})
 
     def confirm(self) -> Flow[Result[T]]:
         """Sends the handler's outcome. It waits for a completion while the lease lasts, and then leaves it queued."""
@@ -168,7 +190,7 @@ class Delivery[T]:
         request = self._identity | self._lease_field | fields | {"digests": _wire.digests(self._event)}
         if self._event.time:
             request["eventTime"] = self._event.time.astimezone(UTC).isoformat()
-        if not self._may_fail_open:
+        if not self._may_fail_open or "recoverFence" in fields:
             request["onUnavailable"] = "ON_UNAVAILABLE_FAIL_CLOSED"
         tries = 0
         while True:
@@ -178,12 +200,13 @@ class Delivery[T]:
             try:
                 answer = call.answer()
             except WarifuError as error:
-                self._unanswered = self._unanswered or not error.not_applied
+                request = call.request
+                self._known = self._known or call.refetching
+                self._unanswered = self._unanswered or call.refetching or not error.not_applied
                 self._state = "unused" if self._unanswered else "unsent"
-                temporary = error.kind in ("UNAVAILABLE", "OVERLOADED", "INTERNAL") and error.retry_after <= 2
-                if not temporary or tries == _CLAIM_TRIES:
+                if (delay := _flow.retry_delay(error, tries)) is None:
                     raise
-                yield Pause(max(error.retry_after, 0.05 * 2**tries) * random.uniform(1, 1.5))
+                yield Pause(delay)
                 continue
             self._known = True
             decision = answer.enum("decision", "DECISION_")
@@ -200,15 +223,19 @@ class Delivery[T]:
                     raise _wire.malformed("grant")
                 renewal = self._identity | {"fence": fence} | self._lease_field
                 self._lease = Lease(self._engine.background, renewal, call.sent, grant.seconds("leaseRemaining"))
-                return Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease)
+                return self._begin(Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease), answer)
             case "UNPROTECTED":
-                return Grant(self._event, self._attempt_id)
+                return self._begin(Grant(self._event, self._attempt_id), answer)
             case "DUPLICATE":
                 return _result.replayed(_wire.read_stored(answer.child("result")), self._codec)
             case "IN_PROGRESS" | "IN_DOUBT" | "MISMATCH" | "TOO_OLD" as kind:
                 raise WarifuError(kind, _DECISIONS[kind], retry_after=answer.seconds("retryAfter"))
             case _:
                 raise _wire.malformed("decision")
+
+    def _begin(self, grant: Grant, answer: _wire.Message) -> Grant:
+        self._steps = StepRun(self._engine, grant, answer, outside_transaction=self._options.get("outside_transaction", False))
+        return grant
 
     def _replay_unconfirmed(self, report: Report, stored: Stored) -> Result[T]:
         """Only a run that was accepted without the server, and has the same content, is replayed without it."""

@@ -14,6 +14,7 @@ from warifu._errors import WarifuError
 from warifu._event import Event
 from warifu._flow import Background, Flow
 from warifu._loop import LoopState
+from warifu._step_unsaved import UnsavedSteps
 
 _KNOWN_MAX = 65_536
 _POLICY_KEPT = 30
@@ -28,6 +29,7 @@ class Engine:
         self.timeout, self.pid = timeout, os.getpid()
         self.background = Background(transport, timeout)
         self.backlog = Backlog(self.background)
+        self.unsaved_steps = UnsavedSteps()
         self.loops: dict[asyncio.AbstractEventLoop, LoopState] = {}  # those with a delivery of an AsyncClient
         self._transport = transport
         self._lock = _threads.new_lock()

@@ -9,6 +9,9 @@ ErrorKind = Literal[
     "UNKNOWN_CONSUMER", "ATTEMPT_ENDED", "REPLY", "INTERNAL", "CLOSED", "IN_TRANSACTION",
 ]  # fmt: skip
 
+_NEEDS_CORRECTION = ("INVALID", "NO_RESULT")  # of a step's code or result. The message is not at fault.
+_CORRECTION_DELAY = 60
+
 
 class WarifuError(Exception):
     """A delivery that has no value. Match on `kind`, or pass the error to `disposition`."""
@@ -16,6 +19,7 @@ class WarifuError(Exception):
     reason = ""  # the server's reason without its prefix, such as "INVALID_FIELD"
     field = ""  # the invalid field, or the exceeded quota
     not_applied = False  # the failed request is known to have changed nothing
+    step = ""  # the name of the step that has failed or is open
     applied = False  # the handler finished, but Warifu has not confirmed its outcome
 
     def __init__(self, kind: ErrorKind, message: str = "", *, retry_after: float = 0) -> None:
@@ -37,6 +41,14 @@ class RejectedError(WarifuError):
         self.value = value
 
 
+class StepError(WarifuError):
+    """A step's own failure, as opposed to its function's. Pass it on: the client knows what it means for the event."""
+
+    def __init__(self, kind: ErrorKind, message: str = "", step: str = "") -> None:
+        super().__init__(kind, message, retry_after=_CORRECTION_DELAY if kind in _NEEDS_CORRECTION else 0)
+        self.step, self.accepted = step, False
+
+
 class Reject(Exception):
     """Raise it in a handler to refuse the event for good. Every delivery then gets a `RejectedError`."""
 
@@ -49,8 +61,23 @@ class Retryable(Exception):
     """Raise it in a handler that has had no effect. The next delivery runs at once."""
 
 
-def handler_failure(cause: Exception) -> WarifuError:
-    """Wraps a handler's error, so that the outcome of a nested call cannot pass for that of the outer event."""
-    if isinstance(cause, Retryable):
-        return WarifuError("RELEASED", f"the handler had no effect: {cause!r}")
-    return WarifuError("HANDLER_FAILED", f"a call inside the handler failed: {cause}")
+def handler_failure(cause: Exception, *, released: bool) -> WarifuError:
+    """Wraps a handler's error, so that the outcome of a nested call or a step cannot pass for that of the event."""
+    if isinstance(cause, StepError) and cause.kind not in _NEEDS_CORRECTION:
+        error = WarifuError(cause.kind, cause.message)
+    elif released:
+        error = WarifuError("RELEASED", f"the handler had no effect: {cause!r}")
+    elif isinstance(cause, Retryable):
+        error = WarifuError("HANDLER_FAILED", f"the handler raised {cause!r}, but the outcome of a step is unknown")
+    else:
+        error = WarifuError("HANDLER_FAILED", f"a call inside the handler failed: {cause}")
+    if isinstance(cause, StepError):
+        error.step, error.retry_after = cause.step, cause.retry_after
+    error.__cause__ = cause
+    return error
+
+
+def open_step_error(name: str) -> WarifuError:
+    error = WarifuError("IN_DOUBT", f"the outcome of step {name!r} is unknown")
+    error.reason, error.step = "STEP_OPEN", name
+    return error

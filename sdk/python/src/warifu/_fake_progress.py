@@ -53,7 +53,7 @@ class Progress:
 def invalid_field(save: Message) -> str | None:
     """Returns the field for which the server refuses a save's failure."""
     failure = save.child("failure")
-    if "failure" not in save.fields:
+    if ("failure" in save.fields) == bool(save.fields.get("steps")):
         return "failure"
     if len(base64.b64decode(failure.get("note", ""))) > _NOTE_BYTES_MAX:
         return "failure.note"

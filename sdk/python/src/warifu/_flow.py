@@ -4,6 +4,7 @@ The same flow thus runs on a caller's thread, or in the background, where its ca
 """
 
 import math
+import random
 import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
@@ -19,6 +20,8 @@ from warifu._result import log
 from warifu._scheduler import Scheduler
 from warifu._wire import Body, Message
 
+_TRIES_MAX = 3
+
 deadline = ContextVar("warifu_deadline", default=math.inf)  # of a blocking caller's waits, on the monotonic clock
 
 
@@ -33,6 +36,13 @@ type Flow[T] = Generator[Call | Pause, None, T]
 def call(method: str, request: Body) -> Flow[Message]:
     yield (one := Call(method, request))
     return one.answer()
+
+
+def retry_delay(error: WarifuError, tries: int) -> float | None:
+    """Returns the seconds before the next try of a call that precedes an effect, or None if it has failed."""
+    if error.kind not in ("UNAVAILABLE", "OVERLOADED", "INTERNAL") or error.retry_after > 2 or tries >= _TRIES_MAX:
+        return None
+    return max(error.retry_after, 0.05 * 2.0**tries) * random.uniform(1, 1.5)
 
 
 def run_here[T](flow: Flow[T], transport: Transport) -> T:

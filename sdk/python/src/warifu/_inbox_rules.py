@@ -136,7 +136,7 @@ async def _run[T](handler: Callable[[], Awaitable[T]], rejection: Reject | None,
         with inbox_handler():
             return _result.fresh("SUCCEEDED", await handler(), codec)
     except (WarifuError, Retryable) as cause:
-        raise handler_failure(cause) from cause
+        raise handler_failure(cause, released=isinstance(cause, Retryable)) from cause
 
 
 def _check_age(created: float, database_now: float, local_now: float, kept: float) -> None:

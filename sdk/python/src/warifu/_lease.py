@@ -32,6 +32,10 @@ class Lease:
     def remaining(self) -> float:
         return max(self._deadline - time.monotonic(), 0)
 
+    def lose(self) -> None:
+        with self._lock:
+            self._deadline = 0
+
     def stop(self) -> None:
         with self._lock:
             self._renewing = False
@@ -97,6 +101,10 @@ class Grant:
         """Raises LEASE_LOST if the lease is lost. Call it before each effect of a long handler."""
         if self.lost:
             raise WarifuError("LEASE_LOST", "the lease has expired, or another attempt has the event")
+
+    def _lose(self) -> None:
+        if self._lease:
+            self._lease.lose()
 
 
 running: ContextVar[Grant] = ContextVar("warifu_grant")

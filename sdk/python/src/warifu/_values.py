@@ -54,20 +54,21 @@ def check_not_mapped(kind: type) -> None:
         raise TypeError(f"{kind.__name__} is mapped by SQLAlchemy and needs a session, so copy its columns to a plain dataclass")
 
 
-def check_same(value: object, replay: object, path: str = "value") -> None:
+def check_same(value: object, replay: object, path: str = "value", *, fields_set: bool = True) -> None:
     """Raises ValueError for the first part that differs. NaN equals itself, and objects must agree in class and state."""
     is_object = dataclasses.is_dataclass(value) or _pydantic.is_model(type(value))
     if is_object and type(value) is type(replay):
         ours, theirs = _state(value), _state(replay)
         for name in ours | theirs:
-            check_same(ours.get(name, ...), theirs.get(name, ...), f"{path}.{name}")
-        check_same(_pydantic.fields_set(value), _pydantic.fields_set(replay), f"{path}.model_fields_set")
+            check_same(ours.get(name, ...), theirs.get(name, ...), f"{path}.{name}", fields_set=fields_set)
+        if fields_set:
+            check_same(_pydantic.fields_set(value), _pydantic.fields_set(replay), f"{path}.model_fields_set")
     elif isinstance(value, dict) and isinstance(replay, dict) and value.keys() == replay.keys():
         for key, item in value.items():
-            check_same(item, replay[key], f"{path}[{key!r}]")
+            check_same(item, replay[key], f"{path}[{key!r}]", fields_set=fields_set)
     elif _are_both(list, value, replay) or _are_both(tuple, value, replay):
         for index, (item, other) in enumerate(zip(cast(list[object], value), cast(list[object], replay), strict=True)):
-            check_same(item, other, f"{path}[{index}]")
+            check_same(item, other, f"{path}[{index}]", fields_set=fields_set)
     elif is_object or not _equal(value, replay):
         if type(value) is type(replay):
             raise ValueError(f"{path} would differ in a replay")

@@ -74,6 +74,17 @@ def server_error(body: Message) -> WarifuError:
     return error
 
 
+def check_status(answer: Message, what: str) -> None:
+    """Raises unless the server has stored a write by a grant's owner."""
+    match answer.enum("status", "STATUS_"):
+        case "OK":
+            return
+        case "STALE" | "RESULT_CONFLICT" as kind:
+            raise WarifuError(kind, f"the {what} was not stored, and the event is {answer.enum('state', 'STATE_')}")
+        case _:
+            raise malformed("status")
+
+
 def digests(event: Event) -> list[Body]:
     return [{"scheme": digest.scheme, "value": _base64(digest.value)} for digest in event.digests]
 

@@ -13,9 +13,9 @@ from celery import exceptions
 from celery.backends.base import DisabledBackend
 from kombu.utils import json
 
-from warifu import Codec, Event, Reject, RejectedError, Retryable, WarifuError
+from warifu import Codec, Event, Reject, RejectedError, Retryable, StepError, WarifuError
 from warifu.celery import _chords
-from warifu.celery._core import NAME, check_finished, deadline, event_reader, is_running, probe
+from warifu.celery._core import NAME, check_finished, deadline, event_reader, is_running, open_step, probe
 from warifu.celery._message import Message
 from warifu.celery._waiting import ResultPending, is_final
 
@@ -129,6 +129,7 @@ class Delivery:
                 lambda _: self._run(confirm_by),
                 lease=task.lease,
                 recovery=task.recovery,
+                step_recovery=task.step_recovery,
                 codec=_CODEC,
                 outside_transaction=task.outside_transaction,
             )
@@ -151,6 +152,8 @@ class Delivery:
             self._end.set_exception(RejectedError(rejection.value))
             raise
         except Exception as error:
+            if retrying.get() is not self._task and _waits_for_step(error):
+                raise  # the delivery has no end, so its message waits
             self._end.set_exception(error)
         finally:
             retried = retrying.get() is self._task
@@ -193,6 +196,13 @@ class Delivery:
         if not self._message or isinstance(self._task.backend, DisabledBackend):
             return False
         return self._task.AsyncResult(str(self._message.task.request.id)).successful()
+
+
+def _waits_for_step(error: Exception) -> bool:
+    """Reports whether a task's error leaves steps that a later delivery must continue. `Ignore` completes the event."""
+    if isinstance(error, BaseExceptionGroup) and error.split(StepError)[1] is None:
+        return True
+    return isinstance(error, StepError) or (open_step() is not None and not isinstance(error, exceptions.Ignore))
 
 
 def _message_of(task: WarifuTask, direct: bool) -> Message | None:

@@ -1,19 +1,19 @@
 """The task class: its options, and its hooks into Celery."""
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial, partialmethod
 from typing import NoReturn
 
 import celery
 from celery.canvas import Signature
 
-from warifu import Client, Recovery, Reject
-from warifu.celery._core import Digests, EventId
+from warifu import Client, Recovery, Reject, StepError
+from warifu.celery._core import Digests, EventId, open_step, open_step_error
 from warifu.celery._delivery import MAPS, Delivery, Replaced, depth, retrying
 from warifu.celery._names import default_consumer
 
-_OPTIONS = ("client", "consumer", "event_id", "digests", "lease", "recovery", "outside_transaction", "wait_max")
+_OPTIONS = ("client", "consumer", "event_id", "digests", "lease", "recovery", "step_recovery", "outside_transaction", "wait_max")
 
 
 class WarifuTask(celery.Task[..., object]):
@@ -28,6 +28,7 @@ class WarifuTask(celery.Task[..., object]):
     digests: Digests | None = None
     lease: float | None = None
     recovery: Recovery | None = None
+    step_recovery: Mapping[str, Recovery] | None = None
     outside_transaction: bool = False
     wait_max: float = 7 * 86400  # after so many seconds of waiting, a task fails with its last error
 
@@ -45,9 +46,11 @@ class WarifuTask(celery.Task[..., object]):
         return super().bind(app)
 
     def retry(self, *args: object, **options: object) -> NoReturn:
-        """Releases the event when the task ends, also if no retry is left."""
-        if isinstance(cause := options.get("exc"), Reject):  # autoretry_for has caught it
+        """Releases the event when the task ends, also if no retry is left. An open step or a StepError waits without one."""
+        if isinstance(cause := options.get("exc"), Reject | StepError):  # autoretry_for has caught it
             raise cause
+        if name := open_step():
+            raise open_step_error(name) from cause if isinstance(cause, BaseException) else None
         retrying.set(self)
         return super().retry(*args, **options)  # type: ignore[misc]
 

@@ -6,7 +6,7 @@ import celery
 from celery.worker import WorkController
 
 from warifu import Client, Recovery
-from warifu.celery._core import NAME, close_all, event_reader
+from warifu.celery._core import NAME, close_all, event_reader, is_step_recovery
 from warifu.celery._delivery import worker_settings
 from warifu.celery._task import WarifuTask
 
@@ -68,9 +68,15 @@ def _wrong_options(task: WarifuTask) -> Iterator[str]:
         yield "digests must be a function of the task's arguments"
     if task.lease is not None and not (isinstance(task.lease, int | float) and 1 <= task.lease <= 86400):
         yield "lease must be a number of seconds from 1 to 86400"
-    if task.recovery and not isinstance(task.recovery, Recovery):
-        yield "recovery must be a warifu.Recovery"
+    yield from _wrong_lookups(task)
     if not isinstance(task.wait_max, int | float):
         yield "wait_max must be a number of seconds"
     if not isinstance(task.client, Client):
         yield "client must be a warifu.Client"
+
+
+def _wrong_lookups(task: WarifuTask) -> Iterator[str]:
+    if task.recovery and not isinstance(task.recovery, Recovery):
+        yield "recovery must be a warifu.Recovery"
+    if task.step_recovery and not is_step_recovery(task.step_recovery):
+        yield "step_recovery must map step names to warifu.Recovery"
