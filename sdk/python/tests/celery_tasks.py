@@ -139,6 +139,37 @@ def recovered(key):
 recovered.recovery = warifu.Recovery(0, lambda event: warifu.Found("found") if store.get(f"runs/{event.id}") else None)
 
 
+@app.task(name="checkout", bind=True, event_id="key", lease=2, autoretry_for=[Exception], max_retries=1, default_retry_delay=0)
+def checkout(self, key, fault):
+    """Has three steps, of which the second is held. The fault strikes once. Returns the receipt and the retries used."""
+
+    def strike(place):
+        if fault.endswith(place) and count(f"{key}/fault") == 1:
+            if fault.startswith("killed"):
+                os.kill(os.getpid(), signal.SIGKILL)
+            raise ConnectionError
+
+    def charge() -> Decimal:
+        count(f"{key}/charge")
+        store.set(f"charged/{warifu.step_key()}", "12.50")
+        strike("in the charge")
+        return Decimal("12.50")
+
+    warifu.step("reserve", lambda: count(f"{key}/reserve"))
+    receipt = warifu.step("charge", charge, hold=True)
+    strike("between steps")
+    warifu.step("mail", lambda: count(f"{key}/mail"))
+    return [receipt, self.request.retries]
+
+
+def find_charge(_):
+    receipt = store.get(f"charged/{warifu.step_key()}")
+    return receipt and warifu.Found(Decimal(receipt.decode()))
+
+
+checkout.step_recovery = {"charge": warifu.Recovery(0, find_charge)}
+
+
 @app.task(name="impatient", wait_max=1)
 def impatient(key):
     return count(key)

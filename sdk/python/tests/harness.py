@@ -150,6 +150,9 @@ class Server(Process):
         _, answer = post(self.url, "Lookup", body, f"Bearer {self.admin_key()}")
         return json.loads(answer).get("record", {})
 
+    def steps(self, event):
+        return {step["name"]: step["status"].removeprefix("STEP_STATUS_") for step in self.record(event).get("steps", [])}
+
     def state(self, event):
         return self.record(event).get("state", "").removeprefix("STATE_")
 

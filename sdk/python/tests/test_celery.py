@@ -112,6 +112,12 @@ def test_celery_retry_releases_the_event(cluster, key, server, name, how):
     assert cluster.runs(key) == 2
 
 
+@pytest.mark.parametrize("fault", ["killed between steps", "killed in the charge", "error in the charge"])
+def test_task_continues_after_its_finished_steps_without_a_retry(cluster, key, fault):
+    assert cluster.run("checkout", key, fault) == [Decimal("12.50"), 0]
+    assert [cluster.runs(f"{key}/{name}") for name in ("reserve", "charge", "mail")] == [1, 1, 1]
+
+
 def test_replacement_does_not_count_as_a_retry_under_autoretry(cluster, key):
     assert (cluster.run("flaky", key, "replace"), cluster.runs(key)) == (0, 2)
 

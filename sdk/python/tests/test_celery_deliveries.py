@@ -305,3 +305,39 @@ def test_task_id_of_an_earlier_chord_counts_in_the_next(chords, key):
         chords.deliver(*chords.start(key, task_id=key))
         chords.drain()
     assert chords.joined == [[key], [key]]
+
+
+@pytest.mark.parametrize("fault", ["error", "retry", "Retryable", "outage", "outage in a group"])
+def test_open_or_unsaved_step_makes_its_message_wait_without_a_retry(warifu_fake, fault):
+    bench, charges, retries = Bench(warifu.Client()), [], []
+
+    def charge():
+        charges.append(1)
+        raise ConnectionError
+
+    options = {"autoretry_for": [ConnectionError, warifu.WarifuError], "client": bench.client, "shared": False}
+
+    @bench.app.task(base=WarifuTask, name="checkout", bind=True, event_id="order", **options)
+    def checkout(self, order):
+        retries.append(self.request.retries)
+        warifu_fake.available = len(retries) > 1 or not fault.startswith("outage")
+        try:
+            return warifu.step("charge", charge, hold=True)
+        except warifu.StepError as error:
+            raise (error if fault == "outage" else ExceptionGroup("steps", [error])) from None
+        except ConnectionError:
+            if fault == "retry":
+                self.retry()
+            raise (warifu.Retryable if fault == "Retryable" else ConnectionError) from None
+
+    result = checkout.delay("order")
+    waiting, _ = bench.countdown(*bench.take())
+    warifu_fake.available = True
+    warifu_fake.expire_leases()
+    if charges:
+        waiting, _ = bench.countdown(waiting)
+        assert warifu_fake.state("checkout", "order") == "IN_DOUBT"
+    warifu_fake.resolve_step("checkout", "order", "charge", "paid")
+    bench.deliver(waiting)
+    bench.drain()
+    assert (result.result, retries, len(charges)) == ("paid", [0, 0], 0 if fault.startswith("outage") else 1)

@@ -10,10 +10,14 @@ from types import SimpleNamespace
 import celery
 import psycopg
 import pytest
-from harness import ENV, ROOT, TIMEOUT, Process
+from harness import ENV, ROOT, TIMEOUT, Process, fails_with
+
+import warifu
 
 GUIDE, CELERY, REFERENCE = "docs/build/python.md", "docs/build/celery.md", "docs/reference/python.md"
 FASTAPI = "docs/build/fastapi.md"  # test_fastapi.py runs it
+
+STEPS = "docs/build/steps.md"
 
 
 def blocks(page):
@@ -30,7 +34,7 @@ def settings(server, monkeypatch):
 
 def test_every_page_with_python_is_run_here():
     pages = [ROOT / "README.md", *ROOT.glob("sdk/*/README.md"), *ROOT.glob("docs/**/*.md")]
-    assert {str(page.relative_to(ROOT)) for page in pages if blocks(page)} == {GUIDE, CELERY, REFERENCE, FASTAPI}
+    assert {str(page.relative_to(ROOT)) for page in pages if blocks(page)} == {GUIDE, CELERY, REFERENCE, FASTAPI, STEPS}
 
 
 def test_guide_examples_run_each_effect_once(settings, database_url, capsys):
@@ -66,6 +70,23 @@ def test_reference_examples_run(settings):
         asyncio.run(reader["charge"]("order-17"))
     assert caught.value.kind == "PERMISSION_DENIED"
     assert [reader["quote"](order_id).total for order_id in ("a", "a")] == [1990, 1990]  # computed, then replayed
+
+
+def test_steps_guide_charges_once_although_the_mail_fails(other, event):
+    (program,) = blocks(STEPS)
+    charges, mails = [], []
+
+    def mail(receipt):
+        mails.append(receipt)
+        if len(mails) == 1:
+            raise warifu.Retryable
+
+    reader = {"warifu": warifu, "client": other, "event": event, "mail": mail}
+    reader["charge_card"] = lambda key: charges.append(key) or "r-1"
+    with fails_with("RELEASED"):
+        exec(program, reader)
+    exec(program, reader)
+    assert ([uuid.UUID(key).version for key in charges], mails) == ([8], ["r-1", "r-1"])
 
 
 def test_celery_guide_task_fits_ten_lines_and_runs_once(settings, redis_url, tmp_path):

@@ -1,4 +1,4 @@
-"""The test double answers gated claims and saves as the server does. The clients send neither, so these tests use JSON."""
+"""The test double answers gated claims, saves and steps as the server does. JSON reaches cases that no client sends."""
 
 import base64
 import json
@@ -22,7 +22,44 @@ def save(**failure):
     return "Save", {"failure": failure}
 
 
+def step(status, name="a", **fields):
+    return {"name": name, "status": f"STEP_STATUS_{status}", **fields}
+
+
+def steps(*reports):
+    return "Save", {"steps": reports}
+
+
+def recover(*reports, **fields):
+    return "Claim", {"recoverFence": None, "recoveredSteps": reports, **fields}
+
+
+START, UNDO = steps(step("STARTED", number=1)), steps(step("NO_EFFECT", number=1))
+FINISH = steps(step("FINISHED", result=NOTE))
+LARGE = base64.b64encode(bytes(200 << 10)).decode()
+PLAIN, BRIEF, RELEASE = ("Claim", {}), ("Claim", SHORT), ("Release", {})
+
 HISTORIES = {
+    "numbered starts": [
+        PLAIN, START, START, UNDO, START, steps(step("STARTED", number=2)), UNDO, FINISH, steps(step("FINISHED")),
+        steps(step("STARTED", "b", number=1), step("STARTED", number=3)), RELEASE, PLAIN,
+        ("Complete", {"completion": DONE}), FINISH,
+    ],
+    "no effect before its start": [PLAIN, UNDO, START, RELEASE, steps(step("STARTED", number=2)), PLAIN],
+    "release of an open step": [PLAIN, START, RELEASE, PLAIN, RELEASE, FINISH, PLAIN],
+    "failure of an open step": [PLAIN, START, save(release=True), PLAIN, UNDO, PLAIN],
+    "abandon of an open step": [PLAIN, START, ("Reconcile", {"evidence": "EVIDENCE_NOT_STARTED"}), PLAIN],
+    "late steps": [BRIEF, EXPIRE, START, FINISH, PLAIN],
+    "step recovery": [
+        PLAIN, steps(step("STARTED", number=1), step("STARTED", "b", number=1)), RELEASE, recover(), recover(record=DONE),
+        recover(step("FINISHED", result=NOTE)), recover(step("FINISHED", result=NOTE), step("NO_EFFECT", "b")),
+    ],
+    "shared result limit": [PLAIN, *(steps(step("FINISHED", name, result=LARGE)) for name in "ab"), RELEASE, PLAIN],
+    "step limits": [
+        PLAIN, steps(step("STARTED")), steps(step("FINISHED", "")), steps(step("FINISHED"), step("FINISHED")),
+        steps(step("NO_EFFECT", number=1, result=NOTE)), ("Save", FINISH[1] | {"failure": {}}),
+        steps(*(step("FINISHED", str(n)) for n in range(100))), FINISH,
+    ],
     "crashes": [
         ("Claim", GATE | SHORT), EXPIRE, CLAIM, CLAIM, ("Claim", {"gate": {"crashesMax": 1}} | SHORT), EXPIRE, CLAIM,
         ("Claim", {"gate": {"crashesMax": 2}}), save(release=True), CLAIM,
@@ -52,6 +89,8 @@ def summary(answer):
     minutes = round(float(progress.get("dueIn", "0s")[:-1]) / 60)
     names = [answer.get(name, "").removeprefix(f"{name.upper()}_") for name in ("decision", "status", "state")]
     facts = [progress.get(name) or None for name in ("crashes", "attempt", "givenUp", "note")]
+    fields = "name", "status", "number", "result", "resultOmitted"
+    facts += [[one.get(name) for name in fields] for one in answer.get("steps", [])]
     return names, facts, minutes, answer.get("failed", False), answer.get("info", {}).get("field")
 
 
@@ -65,8 +104,11 @@ def run(history, event, call, expire):
             expire()
         elif method == "Claim":
             attempt = {"attemptId": str(uuid4())}
-            answer = call(method, key | attempt | fields)
+            recovered = {"recoverFence": owner["fence"]} if "recoverFence" in fields else {}
+            answer = call(method, key | attempt | fields | recovered)
             owner = attempt | {"fence": answer["grant"]["fence"]} if "grant" in answer else owner
+        elif method == "Reconcile":
+            call(method, {"items": [key | {"attemptId": owner["attemptId"]} | fields]})
         elif method == "Save":
             (answer,) = call(method, {"items": [key | owner | fields]})["results"][0].values()
         else:

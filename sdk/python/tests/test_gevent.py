@@ -114,3 +114,25 @@ import gc; gc.collect()
         accepted = itertools.count()
         proxy.verify_request = lambda *_: next(accepted) >= 3  # drops each try of the first claim
         assert run(program, server, event, f"http://127.0.0.1:{proxy.port}") == "UNAVAILABLE 1"
+
+
+def test_steps_run_in_greenlets(server, held_event):
+    program = """
+from contextvars import copy_context
+runs = []
+def effect(number):
+    time.sleep(0.01)
+    runs.append(number)
+    return number
+def handler(grant):
+    jobs = [gevent.spawn(copy_context().run, warifu.step, str(n), lambda n=n: effect(n), hold=True) for n in range(20)]
+    total = sum(job.get() for job in jobs)
+    if grant.attempt == 1:
+        raise warifu.Retryable
+    return total
+try:
+    deliver(0, handler)
+except warifu.WarifuError as error:
+    print(error.kind, deliver(0, handler).value, len(runs))
+"""
+    assert run(program, server, held_event) == "RELEASED 190 20"
