@@ -15,7 +15,7 @@ from warifu._engine import Engine
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._http import HttpTransport
 from warifu._lease import Grant
-from warifu._recovery import Doubt, looking_up
+from warifu._recovery import Doubt, Lookup, looking_up
 from warifu._result import Result
 from warifu._transactions import refuse_transaction
 
@@ -58,16 +58,15 @@ class Client(BaseClient, AbstractContextManager["Client"]):
             refuse_transaction()
         delivery: Delivery[T] = Delivery(self._engine(), event, handler, options)
         with closing(delivery):
-            step = delivery.run(delivery.claim())
-            if isinstance(step, Doubt):
-                with looking_up():
-                    found = step.look_up()
-                step = delivery.run(delivery.recover(step, found))
-            if isinstance(step, Grant):
-                with delivery.handling(step) as finish:
-                    finish(handler(step))
-                step = delivery.run(delivery.confirm())
-            return unless_rejected(step)
+            stage = delivery.run(delivery.claim())
+            if isinstance(stage, Doubt):
+                answers = [_look_up(lookup) for lookup in stage.lookups]
+                stage = delivery.run(delivery.recover(stage, answers))
+            if isinstance(stage, Grant):
+                with delivery.handling(stage) as finish:
+                    finish(handler(stage))
+                stage = delivery.run(delivery.confirm())
+            return unless_rejected(stage)
 
     def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
@@ -100,6 +99,11 @@ class Client(BaseClient, AbstractContextManager["Client"]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _look_up(lookup: Lookup) -> object:
+    with looking_up(lookup.step):
+        return lookup.call()
 
 
 def unless_rejected[T](result: Result[T]) -> Result[T]:

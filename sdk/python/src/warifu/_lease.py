@@ -10,8 +10,8 @@ from warifu import _threads, _wire
 from warifu._calls import Call
 from warifu._errors import WarifuError
 from warifu._event import Event
+from warifu._flow import Background, Flow
 from warifu._result import log
-from warifu._steps import Background, Steps
 
 _RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
 
@@ -31,6 +31,10 @@ class Lease:
 
     def remaining(self) -> float:
         return max(self._deadline - time.monotonic(), 0)
+
+    def lose(self) -> None:
+        with self._lock:
+            self._deadline = 0
 
     def stop(self) -> None:
         with self._lock:
@@ -53,7 +57,7 @@ class Lease:
             self._last = Call("Extend", self._request)
             self._background.start(self._renew(self._last))
 
-    def _renew(self, call: Call) -> Steps[None]:
+    def _renew(self, call: Call) -> Flow[None]:
         yield call
         try:
             answer = call.answer()
@@ -97,6 +101,10 @@ class Grant:
         """Raises LEASE_LOST if the lease is lost. Call it before each effect of a long handler."""
         if self.lost:
             raise WarifuError("LEASE_LOST", "the lease has expired, or another attempt has the event")
+
+    def _lose(self) -> None:
+        if self._lease:
+            self._lease.lose()
 
 
 running: ContextVar[Grant] = ContextVar("warifu_grant")
