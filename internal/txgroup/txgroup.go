@@ -37,13 +37,16 @@ func New(waitMax time.Duration) *Member {
 	return &Member{g: g}
 }
 
-// Add returns a new member of m's group. Call it before m joins or leaves.
+// Add returns a new member of m's group. It returns nil once m has joined or left.
 func (m *Member) Add() *Member {
 	if m == nil {
 		return nil
 	}
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
+	if m.used {
+		return nil
+	}
 	m.g.mu.expected++
 	return &Member{g: m.g}
 }

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
@@ -26,7 +28,8 @@ const (
 	unshared phase = iota
 	phaseInsert
 	phaseComplete
-	phaseRead // last, so that what it reads is not outdated by a wait for a lock
+	phaseSteps // locks keys out of order after phaseComplete, and so does not wait there
+	phaseRead  // last, so that what it reads is not outdated by a wait for a lock
 )
 
 func (p phase) kind() txKind {
@@ -43,6 +46,24 @@ func (cs *completionArrays) unlessLarge(p phase) phase {
 	}
 	return p
 }
+
+// ownGroupWait bounds how long the parts of one call wait for each other. They arrive at once.
+const ownGroupWait = 5 * time.Millisecond
+
+// membersOf splits a call into n members of its txgroup, or else of a new one.
+func membersOf(ctx context.Context, n int) []*txgroup.Member {
+	members := []*txgroup.Member{txgroup.FromContext(ctx)}
+	if members[0] == nil {
+		members[0] = txgroup.New(ownGroupWait)
+	}
+	for len(members) < n {
+		members = append(members, members[0].Add())
+	}
+	return members
+}
+
+// errStepsLocked means that a shared transaction was rolled back, so that its saves of steps would not wait.
+var errStepsLocked = fmt.Errorf("%w: a record with steps is being written", storage.ErrBusy)
 
 type sharedPart struct {
 	phase phase
@@ -62,7 +83,8 @@ func (s *Store) execShared(ctx context.Context, p phase, build func(*txn) []quer
 	}
 	return s.retryTries(ctx, s.traffic, kind, func(ctx context.Context, ambiguous bool) error {
 		joined, err := member.Join(sharedPart{p, build}, func(all []any) error { return s.tryShared(ctx, all) })
-		if joined && !errors.Is(err, storage.ErrOutdated) && !errors.Is(err, errBasisLocked) { // the basis may be another call's
+		anothersFault := errors.Is(err, storage.ErrOutdated) || errors.Is(err, errBasisLocked) || errors.Is(err, errStepsLocked)
+		if joined && !anothersFault {
 			return err
 		}
 		return s.try(ctx, s.traffic, kind, ambiguous, s.pipeline(kind, build))
@@ -76,14 +98,21 @@ func (s *Store) tryShared(ctx context.Context, all []any) error {
 	}
 	slices.SortFunc(parts, func(a, b sharedPart) int { return cmp.Compare(a.phase, b.phase) })
 	kind := parts[0].phase.kind() // writes sort first
+	var impatient bool
 	err := s.try(ctx, s.traffic, kind, false, s.pipeline(kind, func(t *txn) (queries []query) {
-		for _, part := range parts {
+		for i, part := range parts {
+			if i > 0 && part.phase == phaseSteps && parts[i-1].phase == phaseComplete {
+				queries = append(queries, query{sql: sqlLockTimeout, args: []any{millis(searchLockTimeout)}, affected: func(int64) { impatient = true }})
+			}
 			queries = append(queries, part.build(t)...)
 		}
 		return queries
 	}))
-	if err == nil {
+	switch {
+	case err == nil:
 		return nil
+	case impatient && sqlState(err) == lockNotAvailable:
+		return errStepsLocked
 	}
 	if c, sent := classify(err); sent && c.final(sent) {
 		return sharedError{err}

@@ -151,6 +151,47 @@ func TestSharedTransactionFailsOnlyTheLockedKey(t *testing.T) {
 	}
 }
 
+// stepAndCompletion returns a save of a step for e0 and a completion of e1.
+func stepAndCompletion(t *testing.T, s storage.Store) []claim.Transition {
+	t.Helper()
+	ts := newSharedCalls(t, s).completions
+	ts[0].Kind, ts[0].Completion = claim.SaveSteps, nil
+	ts[0].Steps = &claim.StepChange{Reports: []claim.StepReport{{Name: "charge", Status: claim.StepFinished}}}
+	return ts
+}
+
+func TestStepsShareTheRoundTripOfCompletions(t *testing.T) {
+	t.Parallel()
+	l := newFaultFixture(t, sqlstore.Postgres)
+	ts := stepAndCompletion(t, l.direct)
+	l.proxy.Reset()
+	found, err := l.proxied.Transition(txgroup.NewContext(t.Context(), txgroup.New(time.Hour)), ts)
+	mustSucceed(t, err)
+	if got := l.proxy.Trips(); got != 1 || !found[0].Applied || !found[1].Applied {
+		t.Errorf("%d trips for %+v, want both applied in one", got, found)
+	}
+}
+
+// The other transaction locks the keys in their order, as every single statement does.
+func TestStepThatWaitsForALockHoldsNoOther(t *testing.T) {
+	t.Parallel()
+	url := cleanSchema(t)
+	s := openStore(t, url, nil, time.Hour, nil)
+	ts, holder := stepAndCompletion(t, s), newSQLSession(t, url)
+	holder.run("BEGIN", "SELECT FROM claim_records WHERE key = "+eventKey("e0")+" FOR UPDATE")
+	var running sync.WaitGroup
+	running.Go(func() {
+		found, err := s.Transition(txgroup.NewContext(t.Context(), txgroup.New(time.Hour)), ts)
+		if err != nil || !found[0].Applied || !found[1].Applied {
+			t.Errorf("got %+v, %v; want both applied", found, err)
+		}
+	})
+	newSQLSession(t, url).awaitBlockedBy(holder)
+	// The holder looks for a deadlock first, and so would be its victim.
+	holder.run("SET LOCAL deadlock_timeout = '500ms'", "SELECT FROM claim_records WHERE key = "+eventKey("e1")+" FOR UPDATE", "COMMIT")
+	running.Wait()
+}
+
 // A transaction that held row locks while its insert waited could deadlock with another server's.
 func TestSharedTransactionInsertsBeforeItLocks(t *testing.T) {
 	t.Parallel()

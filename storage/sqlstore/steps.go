@@ -69,6 +69,9 @@ func saveStepsGroup(k *keyArrays, ts []claim.Transition) updateGroup {
 			}
 		}
 	}
+	if len(g.spills) == 0 {
+		g.phase = phaseSteps
+	}
 	if len(g.positions) > 0 {
 		g.sql, g.returnsRecords, g.args = sqlSaveSteps, true, append([]any{attempts, fences, tenants, starts, bases}, plans.args()...)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/warifu/warifu/internal/txgroup"
 	"github.com/warifu/warifu/storage"
 	"github.com/warifu/warifu/storage/claim"
 	"github.com/warifu/warifu/storage/storetime"
@@ -36,18 +37,18 @@ type updateGroup struct {
 	completion func(item int) *claim.Completion
 }
 
-// updateAll calls Store.update for all groups concurrently, each in a separate transaction. A
-// single transaction would lock keys out of order and could deadlock.
+// updateAll calls Store.update for all groups concurrently. Only groups with a phase share a
+// transaction. Others would lock keys out of order and could deadlock.
 func (s *Store) updateAll(ctx context.Context, k *keyArrays, results *batchResults, groups []updateGroup, outcomeKnown func(int) bool) error {
 	groups = k.nonEmptyGroups(groups)
 	if len(groups) == 1 {
 		return s.update(ctx, k, results, &groups[0], outcomeKnown)
 	}
 	var wg sync.WaitGroup
-	for i := range groups {
+	for i, member := range membersOf(ctx, len(groups)) {
 		wg.Go(func() {
 			g := &groups[i]
-			if err := s.update(ctx, k, results, g, outcomeKnown); err != nil {
+			if err := s.update(txgroup.NewContext(ctx, member), k, results, g, outcomeKnown); err != nil {
 				for _, p := range g.positions {
 					results.set(k.order[p], storage.Found{Err: err})
 				}
