@@ -91,7 +91,7 @@ func finishedStep(name string, value any) (progress.Step, error) {
 
 // noStepResult is retryable, because every effect so far is known.
 func noStepResult(name string, stored Stored, cause error) error {
-	return Retryable(scopeError[error](&ResultError{Stored: stored, Step: name, cause: cause}, false))
+	return stepRefusal(scopeError[error](&ResultError{Stored: stored, Step: name, cause: cause}, false))
 }
 
 func invalidStep(field, limit string) *Error {

@@ -71,7 +71,7 @@ func (r *stepRun) step(ctx context.Context, name string, s stepSettings, fn func
 	recorded, err := r.admit(ctx, name)
 	switch {
 	case err != nil:
-		return nil, Retryable(err)
+		return nil, stepRefusal(err)
 	case recorded.Status == progress.Finished:
 		return &recorded, nil
 	case r.grant.Observed:
@@ -88,7 +88,7 @@ func (r *stepRun) step(ctx context.Context, name string, s stepSettings, fn func
 	start := progress.Step{Name: name, Status: progress.Started, Number: recorded.Number + 1}
 	if s.held {
 		if err := r.start(ctx, start); err != nil {
-			return nil, Retryable(err)
+			return nil, stepRefusal(err)
 		}
 	}
 	r.begin(name, s.held) // after a panic, the step stays unsettled
@@ -170,7 +170,7 @@ func (r *stepRun) save(ctx context.Context, report progress.Step) error {
 	case err == nil:
 		unsaved.remove(&r.grant, report.Name)
 	case !conclusive(err):
-		return Retryable(marks.UnavailableError{Err: err})
+		return stepRefusal(marks.UnavailableError{Err: err})
 	}
 	return r.noteStale(err)
 }
@@ -202,8 +202,16 @@ func (r *stepRun) outcomeKnown(err error) bool {
 	err = r.kinds.reject(err)
 	_, noEffect := marks.Find[*marks.RetryableError](err)
 	_, rejected := marks.Find[*rejection](err)
-	return noEffect || rejected
+	_, inner := marks.Find[refusalError](err)
+	return noEffect && !inner || rejected
 }
+
+// refusalError is a step's own error. It says nothing about the effect of an enclosing step.
+type refusalError struct{ error }
+
+func (e refusalError) Unwrap() error { return e.error }
+
+func stepRefusal(err error) error { return Retryable(refusalError{err}) }
 
 func (r *stepRun) begin(name string, held bool) {
 	r.mu.Lock()

@@ -166,6 +166,21 @@ func TestHeldStepDoesNotRunUnlessItsStartIsSaved(t *testing.T) {
 	})
 }
 
+func TestRefusalOfAnInnerStepLeavesTheOuterOneOpen(t *testing.T) {
+	runCheckout(t, warifutest.Policy{}, func(c *checkout) {
+		client := c.server.Client()
+		_, _ = client.Do(c.Context(), order, func(ctx context.Context, _ warifu.Grant) (warifu.Completion, error) {
+			_, err := warifu.Step(ctx, "charge", func(ctx context.Context) (stepResult, error) {
+				c.effects = append(c.effects, "charge")
+				return stepResult{}, c.step(ctx, "")
+			}, warifu.Hold())
+			return warifu.Completion{}, err
+		})
+		time.Sleep(time.Hour)
+		_ = c.deliver(client, warifu.ErrInDoubt, "charge")
+	})
+}
+
 func TestUnprotectedRunRefusesAHeldStepAndRemembersTheOthers(t *testing.T) {
 	runCheckout(t, warifutest.Policy{FailOpen: true}, func(c *checkout) {
 		client := c.server.Client()
