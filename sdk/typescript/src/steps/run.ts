@@ -59,7 +59,7 @@ export class StepRun implements Steps {
     this.#setting = setting && { pending: setting.pending, digests: setting.digests, scope: setting.scope };
     this.#recorded = setting?.found?.steps;
     this.#keyConsumer = setting?.found?.recordConsumer || grant.consumer;
-    setting?.pending.unsaved.noteGrant(grant);
+    setting?.pending.unsaved.noteGrant(grant, setting.digests);
     attachSteps(grant, this);
   }
 

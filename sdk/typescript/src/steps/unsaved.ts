@@ -16,7 +16,8 @@ const ageMaxMs = 3_600_000;
 
 interface Entry {
   readonly content: string;
-  /** 0 if only unprotected runs have added to it. */
+  /** Those of the latest grant that has added a result. Both are 0 if only unprotected runs have. */
+  readonly fence: bigint;
   readonly attempt: number;
   readonly atMs: number;
   readonly steps: readonly StepReport[];
@@ -27,29 +28,23 @@ export class UnsavedSteps {
   readonly #events = new Map<string, Entry>();
   #bytes = 0;
 
-  /** Call it when a run starts. A new record counts its attempts anew, and must not get the results of an earlier one. */
-  noteGrant(grant: Grant): void {
-    if (this.#events.size === 0 || grant.unprotected) return;
-    if (grant.attempt <= (this.#events.get(keyOf(grant))?.attempt ?? 0)) this.remove(grant);
+  /** Call it when a run starts. A later attempt of a new record would otherwise pass for one of the old record. */
+  noteGrant(grant: Grant, digests: readonly Digest[]): void {
+    this.#entryFor(grant, digests);
   }
 
   find(grant: Grant, digests: readonly Digest[], name: string): StepReport | undefined {
-    if (this.#events.size === 0) return undefined;
-    this.#prune();
-    const entry = this.#events.get(keyOf(grant));
-    return entry?.content === contentOf(digests) ? entry.steps.find((step) => step.name === name) : undefined;
+    return this.#entryFor(grant, digests)?.steps.find((step) => step.name === name);
   }
 
   /** It does nothing if there is no room. */
   put(grant: Grant, digests: readonly Digest[], step: StepReport): void {
-    this.#prune();
+    const old = this.#entryFor(grant, digests) ?? { fence: 0n, attempt: 0, steps: [] };
     if (this.#bytes + entryBytes + sizeOfSteps([step]) > bytesMax) return;
-    const [key, content] = [keyOf(grant), contentOf(digests)];
-    const found = this.#events.get(key);
-    const old = found?.content === content ? found : { attempt: 0, steps: [] };
+    const { fence, attempt } = !grant.unprotected && grant.fence > old.fence ? grant : old;
     const steps = old.steps.some(({ name }) => name === step.name) ? old.steps : [...old.steps, step];
-    this.#drop(key);
-    this.#set(key, { content, steps, attempt: Math.max(old.attempt, grant.unprotected ? 0 : grant.attempt), atMs: leaseClock() });
+    this.#drop(keyOf(grant));
+    this.#set(keyOf(grant), { content: contentOf(digests), steps, fence, attempt, atMs: leaseClock() });
   }
 
   /** Forgets the steps that the record has got, or all of the event's. */
@@ -59,6 +54,19 @@ export class UnsavedSteps {
     const steps = entry.steps.filter(({ name }) => saved?.every((s) => s.name !== name || s.status !== "FINISHED"));
     if (steps.length === 0) this.#drop(keyOf(grant));
     else this.#set(keyOf(grant), { ...entry, steps });
+  }
+
+  /** Returns the event's entry, or drops it if it is for other content or an earlier record. */
+  #entryFor(grant: Grant, digests: readonly Digest[]): Entry | undefined {
+    if (this.#events.size === 0) return undefined;
+    this.#prune();
+    const entry = this.#events.get(keyOf(grant));
+    if (entry === undefined) return undefined;
+    // A new record counts its attempts anew.
+    const recreated = !grant.unprotected && grant.fence > entry.fence && grant.attempt <= entry.attempt;
+    if (!recreated && entry.content === contentOf(digests)) return entry;
+    this.#drop(keyOf(grant));
+    return undefined;
   }
 
   #prune(): void {
