@@ -114,17 +114,20 @@ export class ClaimLifecycle {
       if (failure === undefined) this.#abandoner.released(grant);
       return failure;
     }
-    const { consumer, eventId } = grant;
-    const unsent = this.steps.has(consumer, eventId) && (await this.steps.deliver(scope, consumer, eventId));
-    const failure = unsent || (await this.calls.release(scope, grant));
+    const unsaved = await this.steps.flush(scope, grant);
+    if (unsaved !== undefined && unsaved.kind !== "STALE") return unsaved; // the next grant would run the step again
+    // Runs that reuse an attempt ID share a grant, so the queue can have the steps of another run.
+    const failure = (await this.steps.deliver(scope, grant.consumer, grant.eventId)) ?? (await this.calls.release(scope, grant));
     this.#noteRelease(grant, failure);
     return failure;
   }
 
   async #save(scope: Scope, grant: ProtectedGrant, failed: FailedRun): Promise<Failure | undefined> {
-    const unsent = failed.steps?.length ? await this.steps.sendCarried(scope, grant, failed.steps) : undefined;
-    const failure = unsent ?? (await this.calls.save(scope, grant, failed));
-    if (failed.release) this.#noteRelease(grant, failure);
+    const unsaved = await this.steps.flush(scope, grant, failed.steps);
+    if (unsaved !== undefined && !isConclusive(unsaved)) return unsaved;
+    const release = failed.release && unsaved === undefined; // the next grant would run a refused step again
+    const failure = await this.calls.save(scope, grant, { ...failed, release });
+    if (failed.release) this.#noteRelease(grant, failure ?? unsaved);
     return failure;
   }
 

@@ -108,7 +108,7 @@ export function isUnavailable(error: unknown): boolean {
 
 const outageKinds: readonly ErrorKind[] = ["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"];
 
-/** A held step refuses to run while its start cannot be saved. */
+/** A held step refuses to run while its start cannot be saved, and any step fails while its result cannot. */
 function isStepOutage(error: Error): boolean {
   return error instanceof WarifuError && (error.op === "step" || error.op === "save") && outageKinds.includes(error.kind);
 }

@@ -95,7 +95,7 @@ export async function runGranted(
   const noEffect = result.effect === "nothing";
   const loop = loopCallOf(options);
   // The loop's save releases the grant, in one write with the schedule.
-  if (loop?.gate) loop.failed = { grant, noEffect, steps: steps.unconfirmed };
+  if (loop?.gate) loop.failed = { grant, noEffect, steps: steps.reports?.unconfirmed };
   else if (noEffect) await context.releaseUnused(grant);
   const [error, open] = [scopeError(result.error, noEffect), steps.first("OPEN")];
   throw open === undefined ? error : openStepError(open, error);

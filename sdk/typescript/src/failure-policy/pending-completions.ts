@@ -13,6 +13,7 @@ import { type Pause, ResendLoop, resendOnClose } from "../retry/resend-loop.js";
 import type { CallRunner } from "../retry/retry.js";
 import { type Scope, abortFailure } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
+import { stepsOf } from "../steps/attach.js";
 import { type Try, Failure } from "../transport/errors.js";
 import { type PreparedCompletion, encodeCompletion, estimateSize } from "../transport/request.js";
 
@@ -110,7 +111,8 @@ export class PendingCompletions {
     const shrink = full.message.result.length > 0 && this.#bytes + full.bytes > bytesMax / 2;
     const sent = shrink ? await encodeCompletion(full.stored, true) : full;
     const prepared = { ...sent, stored: { ...sent.stored, body: sent.message.result } }; // keeps no unsent body alive
-    const bytes = entryBytes + estimateSize(grant.consumer, grant.eventId) + prepared.bytes + sizeOfSteps(failed?.steps);
+    const steps = failed?.steps ?? stepsOf(grant)?.reports?.unconfirmed; // the grant keeps them alive
+    const bytes = entryBytes + estimateSize(grant.consumer, grant.eventId) + prepared.bytes + sizeOfSteps(steps);
     if (this.#bytes + bytes > bytesMax) {
       this.#drop(grant, "too many are pending");
       return;

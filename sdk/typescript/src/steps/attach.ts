@@ -2,6 +2,8 @@
 
 import type { Grant } from "../api/event.js";
 import type { StepReport } from "../api/step-report.js";
+import type { Scope } from "../runtime/call-scope.js";
+import type { Failure } from "../transport/errors.js";
 
 /** What a step's function gets. */
 export interface StepContext {
@@ -11,14 +13,26 @@ export interface StepContext {
   readonly signal: AbortSignal;
 }
 
+/** The reports of one grant's steps. */
+export interface StepReports {
+  /** Those that have no definite answer yet. */
+  readonly unconfirmed: readonly StepReport[];
+  /** Once it is set, the server accepts no further report. */
+  readonly refusal: Failure | undefined;
+  /** Sends the unconfirmed reports, and returns a failure if they remain so. */
+  send(scope: Scope): Promise<Failure | undefined>;
+}
+
 /** The steps of one run of a handler. */
 export interface Steps {
   /** Replaces the signal of `do` with one that derives from it, such as that of the consumer loop's timeout. */
   signal: AbortSignal;
   /** Recognizes unmarked errors that reject the event. */
   isRejection: ((error: unknown) => boolean) | undefined;
-  /** A step is running, or has ended with an outcome that is unknown or not saved. */
+  /** A step is running, or has ended with an unknown outcome, or with a result that the server has refused. */
   readonly unknown: boolean;
+  /** Undefined if no step has had anything to save. */
+  readonly reports: StepReports | undefined;
   /** Calls `work` and saves its report, unless the step has finished before. Returns the step's report. */
   run(name: string, held: boolean, work: (context: StepContext) => Promise<StepReport>): Promise<StepReport>;
 }

@@ -13,6 +13,7 @@ import type { CallRunner } from "../retry/retry.js";
 import { type Scope, unbounded } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Failure, notAppliedError } from "../transport/errors.js";
+import { stepsOf } from "./attach.js";
 import { type SaverHost, StepSaver } from "./saver.js";
 import { UnsavedSteps } from "./unsaved.js";
 
@@ -71,14 +72,20 @@ export class PendingSteps implements SaverHost {
     this.#loop.wake();
   }
 
-  /** Sends the reports that a failure carries. If that fails, they must still reach the server before the next claim. */
-  async sendCarried(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined> {
-    const own = this.#entries.get(keyOf(grant))?.saver;
-    const saver = own?.grant.fence === grant.fence ? own : new StepSaver(this, grant, unbounded);
-    for (const report of reports) saver.add(report);
+  /**
+   * Sends a grant's unconfirmed reports before its release or its failure. Returns a failure if they remain so, or were refused.
+   * The grant of a run has them even after this queue has dropped them. That of a parked copy needs `carried`.
+   */
+  async flush(scope: Scope, grant: ProtectedGrant, carried: readonly StepReport[] = []): Promise<Failure | undefined> {
+    const own = stepsOf(grant)?.reports;
+    if (own !== undefined) return (await own.send(scope)) ?? own.refusal?.copy();
+    if (carried.length === 0) return undefined;
+    const queued = this.#entries.get(keyOf(grant))?.saver;
+    const saver = queued?.grant.fence === grant.fence ? queued : new StepSaver(this, grant, unbounded);
+    for (const report of carried) saver.add(report);
     const failure = await saver.send(scope);
-    if (failure !== undefined) this.retain(saver);
-    return failure;
+    if (failure !== undefined) this.retain(saver); // they must still reach the server before the next claim
+    return failure ?? saver.refusal?.copy();
   }
 
   has(consumer: string, eventId: string): boolean {

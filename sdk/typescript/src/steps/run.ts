@@ -4,10 +4,11 @@ import { WarifuError } from "../api/error.js";
 import type { Digest, Grant, ProtectedGrant } from "../api/event.js";
 import { type StepReport, fitAfter, isStepName, stepNameLimit, stepReport, stepsMax } from "../api/step-report.js";
 import { findMark, retryable } from "../do/handler-error.js";
+import { isConclusive } from "../failure-policy/pending-completions.js";
 import { type Scope, waitAtMost } from "../runtime/call-scope.js";
 import { type Failure, invalid, notAppliedError } from "../transport/errors.js";
 import type { FoundSteps } from "../transport/step-messages.js";
-import { type StepContext, type Steps, attachSteps } from "./attach.js";
+import { type StepContext, type StepReports, type Steps, attachSteps } from "./attach.js";
 import { stepKey } from "./key.js";
 import type { PendingSteps } from "./pending.js";
 import { StepSaver } from "./saver.js";
@@ -28,7 +29,7 @@ export interface StepSetting {
  * - KNOWN: it has not run, was replayed, or had no effect.
  * - UNKNOWN: it is running, or the next worker cannot tell its outcome.
  * - OPEN: the same for a held step whose start is saved, and whose function has not ended with a known outcome.
- * - FINISHED: it has had its effect in this run, and its result is saved or remembered.
+ * - FINISHED: it has had its effect in this run, and its result is saved, remembered or being resent.
  */
 type Standing = "KNOWN" | "UNKNOWN" | "OPEN" | "FINISHED";
 
@@ -71,8 +72,8 @@ export class StepRun implements Steps {
     return Boolean(this.#running?.size);
   }
 
-  get unconfirmed(): readonly StepReport[] {
-    return this.#saver?.unconfirmed ?? [];
+  get reports(): StepReports | undefined {
+    return this.#saver;
   }
 
   /** Returns the name of a step with this standing. */
@@ -173,13 +174,15 @@ export class StepRun implements Steps {
     const { grant } = this;
     const remember = (): void => setting.pending.unsaved.put(grant, setting.digests, fitAfter([], report));
     this.#note(report.name, "UNKNOWN");
+    let failure: Failure | undefined;
     if (grant.unprotected) remember();
-    else {
-      const failure = await this.#saverOf(setting, grant).finish(report, this.signal, remember);
-      if (failure !== undefined) throw this.#errorOf(failure);
-    }
+    else failure = await this.#saverOf(setting, grant).finish(report, this.signal, remember);
+    if (failure !== undefined && isConclusive(failure)) throw this.#errorOf(failure);
     this.#note(report.name, "FINISHED");
-    return report;
+    if (failure === undefined) return report;
+    // The server may yet accept the result, and a release is sent only after it.
+    const detail = `the result of step ${JSON.stringify(report.name)} is not saved yet`;
+    throw retryable(new WarifuError({ op: "step", kind: "UNAVAILABLE", detail, notApplied: false, cause: failure.error() }));
   }
 
   /** Also stops the handler if the event has another owner. */

@@ -6,6 +6,7 @@ import { isConclusive } from "../failure-policy/pending-completions.js";
 import { type Scope, waitAtMost, waitUnlessAborted } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { Failure } from "../transport/errors.js";
+import type { StepReports } from "./attach.js";
 
 /** The least time for which a step waits for its save, even if its lease is shorter. */
 const saveTimeoutMinMs = 10_000;
@@ -18,10 +19,8 @@ export interface SaverHost {
   retain(saver: StepSaver): void;
 }
 
-export class StepSaver {
-  /** The reports that have no definite answer yet. */
+export class StepSaver implements StepReports {
   unconfirmed: readonly StepReport[] = [];
-  /** Once it is set, the server accepts no further report. */
   refusal: Failure | undefined;
   /** Why the latest request got no definite answer. */
   #failure: Failure | undefined;
@@ -69,7 +68,7 @@ export class StepSaver {
     if (!this.#has(report.name)) this.unconfirmed = [...this.unconfirmed, fitAfter(this.unconfirmed, report)];
   }
 
-  /** Sends the unconfirmed reports, and returns a failure if they remain so. Calls may overlap, because a resend is harmless. */
+  /** Calls may overlap, because a resend is harmless. */
   async send(scope: Scope): Promise<Failure | undefined> {
     const reports = this.unconfirmed;
     if (reports.length === 0) return undefined;

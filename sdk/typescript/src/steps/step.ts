@@ -42,7 +42,9 @@ export interface StepOptions {
  * @throws A `RetryableError` if `run` was not called. Its cause is the signal's reason, or a `WarifuError` such as INVALID.
  *   The cause is NO_RESULT if the step has finished, but its value cannot be encoded or decoded, or was not kept. An event's
  *   step results share the consumer's result limit.
- * @throws A `WarifuError` if there is no grant, or if the value is not saved. The client then goes on resending it.
+ * @throws A `RetryableError` whose cause is UNAVAILABLE if the value is not saved yet. The client goes on resending it, and
+ *   releases the grant only after it.
+ * @throws A `WarifuError` if there is no grant, or if the server has refused the value.
  */
 export function step<T>(
   grant: Grant | undefined,

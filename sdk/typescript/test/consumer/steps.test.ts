@@ -2,8 +2,10 @@
 
 import { beforeEach, expect, test, vi } from "vitest";
 import { permanent, unavailable, withService } from "../../src/consumer.js";
+import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
 import { type Client, retryable, step } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
+import { withFailingSaves } from "../steps/failing-saves.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -86,10 +88,12 @@ test.each(["operator", "lookup"])("an open step parks its message and uses no at
   env.expectDone();
 });
 
-const stops = ["charge", "mail"].flatMap((name) => [2, 120].flatMap((s) => [false, true].map((flaky) => [name, s, flaky] as const)));
+const stops = ["charge", "mail"].flatMap((name) => [2, 120].flatMap((s) => [false, true].map((flaky) => [name, s, flaky] as const)))
+  .flatMap((stop) => [false, true].map((hold) => [...stop, hold] as const));
 
-test.each(stops)("a parked copy carries the unconfirmed step %s: stop after %i s, flaky saves %s", async (cut, seconds, flaky) => {
+test.each(stops)("a parked copy carries the unconfirmed step %s: stop after %i s, flaky saves %s, HOLD %s", async (cut, seconds, flaky, hold) => {
   const env = setupCheckout();
+  env.server.consumer("orders", { hold });
   const link = env.server.newLink();
   const client = link.client();
   env.broker.send(["a"]);
@@ -130,4 +134,35 @@ test.each([2000, 20_000])("no step starts after the handler's timeout: the runni
   await advanceSeconds(300);
   expect(started).toEqual([["charge", 1], ["mail", 2]]);
   env.expectDone();
+});
+
+// With one attempt, a failure that counted would be a dead letter.
+test.each([40, 300])("an outage of %i s at a save needs no person, and uses no attempt", async (seconds) => {
+  const env = setupCheckout();
+  env.server.consumer("orders", { hold: true });
+  const during = (name: string) => {
+    if (name !== "mail") return;
+    const outage = env.server.unavailable(0);
+    void sleep(seconds * 1000).then(() => outage.end());
+  };
+  env.broker.send(["a"]);
+  env.start({ handler: env.handlerOf(env.client, during), maxAttempts: 1 });
+  await advanceSeconds(seconds + 300);
+  env.expectDone();
+});
+
+test.each([false, true])("a failure report does not release a grant whose step is refused: before the report %s", async (early) => {
+  const env = setupCheckout();
+  env.server.consumer("orders", { hold: true });
+  const { client, saves } = withFailingSaves(env.server, Reason.STORE_FULL);
+  const handler = withService(client, async (_, grant) => {
+    await step(grant, "mail", () => env.effects.push("mail")).finally(async () => {
+      saves.reason = Reason.INVALID_FIELD;
+      if (early) await sleep(5000);
+    });
+  });
+  env.broker.send(["a"]);
+  env.start({ handler });
+  await advanceSeconds(300);
+  expect([env.effects, env.server.lookup("orders", "a").state]).toEqual([["mail"], "IN_DOUBT"]);
 });

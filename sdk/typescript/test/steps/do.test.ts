@@ -1,58 +1,15 @@
 /** Steps in `do`, under faults. The Go SDK has the same scenarios. */
 
 import { beforeEach, expect, test, vi } from "vitest";
-import { type ClaimOptions, type Client, type Grant, type Handler, isRetryable, retryable, step } from "../../src/index.js";
+import { type Grant, type Handler, isRetryable, retryable, step } from "../../src/index.js";
 import { doJSON } from "../../src/json.js";
 import { observe } from "../../src/observe.js";
 import { sleep } from "../../src/runtime/clock.js";
-import { type ConsumerPolicy, createMemoryServer } from "../../src/testing.js";
 import { advanceSeconds } from "../consumer/setup.js";
+import { all, checkout, fail, granted, notSaved, order, settle } from "./checkout.js";
 import { replayManySteps } from "./many.js";
 
 beforeEach(() => void vi.useFakeTimers());
-
-const order = { consumer: "checkout", id: "order" };
-const all = ["reserve", "charge", "mail"];
-const fail = (error: Error) => () => Promise.reject(error);
-
-/** Runs the clock until the work ends, and returns its value or its error. */
-async function settle(work: Promise<unknown>): Promise<unknown> {
-  const ended = vi.fn();
-  const outcome = work.catch((error: unknown) => error).finally(ended);
-  for (await advanceSeconds(0); ended.mock.calls.length === 0;) await advanceSeconds(0.25);
-  return outcome;
-}
-
-/** An order whose handler reserves stock, charges a card in a held step, and sends a mail. */
-function checkout(policy: ConsumerPolicy = {}) {
-  const server = createMemoryServer();
-  server.clock.run();
-  server.consumer(order.consumer, policy);
-  const effects: string[] = [];
-  /** Each runs once, before its step's effect. */
-  const during = new Map<string, () => unknown>();
-  const run = async (grant: Grant, name: string) => {
-    const value = await step(grant, name, async () => {
-      const before = during.get(name);
-      during.delete(name);
-      await before?.();
-      effects.push(name);
-      return { id: name };
-    }, { hold: name === "charge" });
-    expect(value).toEqual({ id: name });
-  };
-  const handle: Handler = async (grant) => {
-    for (const name of all) await run(grant, name);
-  };
-  const deliver = async (client: Client, outcome: object, expected: string[], options?: ClaimOptions, handler = handle) => {
-    const got = await settle(client.do(order, handler, options));
-    expect({ got, effects }).toMatchObject({ got: outcome, effects: expected });
-    return got;
-  };
-  return { server, effects, during, run, deliver };
-}
-
-const granted = { decision: "GRANTED" };
 
 test.each(all.map((name, i) => [name, all.slice(0, i + 1)] as const))("a handler continues after a crash: %s", async (name, done) => {
   const { server, deliver } = checkout();
@@ -77,7 +34,7 @@ async function cutOffDuringCharge() {
   const link = env.server.newLink();
   const client = link.client();
   env.during.set("charge", () => link.unavailable(0));
-  expect(isRetryable(await env.deliver(client, { kind: "UNAVAILABLE", op: "save" }, ["reserve", "charge"]))).toBe(false);
+  expect(isRetryable(await env.deliver(client, notSaved, ["reserve", "charge"]))).toBe(true);
   await advanceSeconds(300);
   await env.deliver(env.server.client(), { decision: "IN_DOUBT" }, ["reserve", "charge"]);
   link.heal();
