@@ -14,7 +14,7 @@ import type { PolicyCache } from "../failure-policy/policy-cache.js";
 import type { CallRunner } from "../retry/retry.js";
 import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
-import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { type Scope, scopeOf, waitAtMost } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { PendingSteps } from "../steps/pending.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
@@ -167,10 +167,13 @@ export class ClaimLifecycle {
     this.#runner.closing.abort();
     const { closeTimeoutMs } = this.#runner.config;
     const untilMs = leaseClock() + closeTimeoutMs;
-    const [unrecorded] = await Promise.all([this.pending.close(), this.steps.close()]);
-    await this.#runner.idle(); // a late grant is abandoned in the background
+    const [unrecorded, stepsSaved] = await Promise.all([this.pending.close(), this.steps.close()]);
+    // Saves that got no answer are still in flight, and each could take a further timeout.
+    const idle = (): Promise<void> =>
+      stepsSaved ? this.#runner.idle() : waitAtMost(this.#runner.idle(), Math.max(untilMs - leaseClock(), 0));
+    await idle(); // a late grant is abandoned in the background
     await this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs)));
-    await this.#runner.idle(); // an attempt's fallback may queue a release
+    await idle(); // an attempt's fallback may queue a release
     await this.#abandoned.close();
     this.#runner.closed.abort();
     const unreconciled = await this.failures.close();

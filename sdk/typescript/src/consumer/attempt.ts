@@ -134,6 +134,7 @@ async function isolate(job: Job, isolation: Exclude<Isolation, "shared">): Promi
 class AttemptRunner implements Supervisor {
   readonly version = version;
   readonly progress: AttemptProgress;
+  readonly deadline: AbortSignal;
   readonly startedAt = Date.now();
   outcomeUnknown = false;
   rolledBack = false;
@@ -149,6 +150,7 @@ class AttemptRunner implements Supervisor {
     readonly qualified?: WarifuEvent,
   ) {
     this.progress = new AttemptProgress(job, effect);
+    this.deadline = job.loop.completionDeadline.signal;
   }
 
   set record(_: unknown) {
@@ -230,6 +232,7 @@ class AttemptRunner implements Supervisor {
     } finally {
       job.handlerStart = undefined;
       timeout?.clear();
+      if (!late) timeout?.unlink(); // a service handler's steps can outlive it, and a shutdown must still cancel them
     }
   }
 

@@ -13,7 +13,9 @@ const abandonedMax = 1024;
 export class Timeout {
   readonly cancel = new AbortController();
   readonly abandon = new AbortController();
-  readonly #listeners: (() => void)[];
+  /** Stops forwarding the outer signal. */
+  readonly unlink: () => void;
+  readonly #unlinkAbandon: () => void;
   #started = false;
   #stopTimer: (() => void) | undefined;
 
@@ -21,7 +23,8 @@ export class Timeout {
     private readonly job: Job,
     outer: AbortSignal,
   ) {
-    this.#listeners = [forwardAbort(outer, this.cancel), forwardAbort(job.loop.abandon.signal, this.abandon)];
+    this.unlink = forwardAbort(outer, this.cancel);
+    this.#unlinkAbandon = forwardAbort(job.loop.abandon.signal, this.abandon);
     checkOnRead(this.cancel.signal, () => outer.aborted); // the lease's signal reads the clock
     this.#cancelAfter(startGraceMs, "the transaction did not start in time");
   }
@@ -33,7 +36,7 @@ export class Timeout {
 
   clear(): void {
     this.#stopTimer?.();
-    for (const remove of this.#listeners) remove();
+    this.#unlinkAbandon();
   }
 
   #cancelAfter(extraMs: number, reason: string): void {

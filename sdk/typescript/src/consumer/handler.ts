@@ -198,7 +198,7 @@ function observingHandler({ client, handler }: Service): MessageHandler {
         call.granted();
         const work: Work<Completion> = (active, started) => {
           started();
-          cancelStepsWith(grant, active);
+          cancelStepsWith(grant, active, supervisor);
           return completionOf(() => handler(call.message, grant, active));
         };
         return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
@@ -235,7 +235,7 @@ async function runGranted(
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
-      cancelStepsWith(grant, signal);
+      cancelStepsWith(grant, signal, supervisor);
       const completion = await completionOf(() => handler(message, grant, signal));
       finished.put(event, grant, completion);
       return completion;
@@ -249,9 +249,11 @@ async function runGranted(
 }
 
 /** The handler's signal also aborts at its timeout, which `do` does not know. */
-function cancelStepsWith(grant: Grant, signal: AbortSignal): void {
+function cancelStepsWith(grant: Grant, signal: AbortSignal, { deadline }: Supervisor): void {
   const steps = stepsOf(grant);
-  if (steps) steps.signal = signal;
+  if (steps === undefined) return;
+  steps.signal = signal;
+  steps.deadline = deadline;
 }
 
 /** What happened inside one call of `client.do`. */

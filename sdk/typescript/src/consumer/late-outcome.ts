@@ -18,9 +18,15 @@ export async function reportLateOutcome(
   try {
     completion = await working;
   } catch (error) {
-    const noEffect = findMark(error) !== undefined && stepsOf(grant)?.unknown !== true;
+    const steps = stepsOf(grant);
+    const noEffect = findMark(error) !== undefined && steps?.unknown !== true;
+    const release = async (): Promise<void> => {
+      // A release sends the unconfirmed steps first. After a shutdown's deadline, that is left to the client's own resends.
+      const signal = steps?.reports?.unconfirmed.length ? steps.deadline : undefined;
+      await client.release?.(grant, signal ? { ...limit, signal } : limit);
+    };
     // If the release fails, the lease expires as after any other error.
-    if (noEffect) await resend(grant, async () => client.release?.(grant, limit)).catch(() => undefined);
+    if (noEffect) await resend(grant, release).catch(() => undefined);
     return;
   }
   const { complete } = client;

@@ -43,6 +43,8 @@ export interface Supervisor {
   readonly version: string;
   /** Absent unless the consumer loop makes the call. */
   readonly progress?: ProgressKeeper;
+  /** Aborts when a shutdown ends the loop's calls to Warifu. */
+  readonly deadline?: AbortSignal;
   /** The event under its qualified ID, if its own ID depends on a position that the broker can reuse. */
   readonly qualified?: WarifuEvent | undefined;
   /** Set if the handler failed and may have had an effect. */
@@ -64,6 +66,7 @@ export interface Supervisor {
   /**
    * Runs `work`, and aborts its signal at the handler timeout or the shutdown deadline. If `work` ignores the signal,
    * the returned promise rejects without waiting for it. It then passes the promise of `work` to the `late` callback.
+   * With `late`, `signal` must belong to this one call, because `work`'s signal goes on following it.
    */
   supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T>;
 }

@@ -27,6 +27,8 @@ export interface StepReports {
 export interface Steps {
   /** Replaces the signal of `do` with one that derives from it, such as that of the consumer loop's timeout. */
   signal: AbortSignal;
+  /** Ends the saves of running steps. The consumer loop aborts it at its shutdown deadline. */
+  deadline: AbortSignal | undefined;
   /** Recognizes unmarked errors that reject the event. */
   isRejection: ((error: unknown) => boolean) | undefined;
   /** A step is running, or has ended with an unknown outcome, or with a result that the server has refused. */

@@ -36,9 +36,12 @@ interface State extends Pause {
 
 export class PendingSteps implements SaverHost {
   readonly unsaved = new UnsavedSteps();
+  readonly sending = new Set<StepSaver>();
   /** The latest grant of each event. */
   readonly #entries = new Map<string, Entry>();
   #bytes = 0;
+  /** `close` has given up, so the releases that follow it must not wait for the same saves again. */
+  #gaveUp = false;
   readonly #loop: ResendLoop<State>;
 
   constructor(
@@ -49,7 +52,7 @@ export class PendingSteps implements SaverHost {
   }
 
   async save(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined> {
-    if (this.runner.closed.signal.aborted) return notAppliedError("save", "CLOSED"); // a step can outlive its `do`
+    if (this.#closed) return notAppliedError("save", "CLOSED"); // a step can outlive its `do`
     const failure = await this.calls.saveSteps(scope, grant, reports);
     if (failure === undefined) this.unsaved.remove(grant, reports);
     return failure;
@@ -63,7 +66,7 @@ export class PendingSteps implements SaverHost {
     if (old?.saver.grant.fence === saver.grant.fence) for (const report of old.saver.unconfirmed) saver.add(report);
     if (old !== undefined) this.#remove(old.saver);
     const bytes = entryBytes + sizeOfSteps(saver.unconfirmed);
-    if (this.runner.closed.signal.aborted || this.#bytes + bytes > bytesMax) {
+    if (this.#closed || this.#bytes + bytes > bytesMax) {
       this.#drop(saver, "too many are pending, or the client is closed");
       return;
     }
@@ -98,15 +101,26 @@ export class PendingSteps implements SaverHost {
     return entry && this.#deliver(scope, entry);
   }
 
-  /** Resends for at most `closeTimeoutMs`, and logs what remains. */
-  async close(): Promise<void> {
-    if (this.#entries.size === 0) return;
+  /** Resends for at most `closeTimeoutMs`, and logs what remains. Returns false if anything does. */
+  async close(): Promise<boolean> {
+    // A step can outlive its `do`, and then nothing else waits for its request.
+    for (const saver of this.sending) if (saver.unconfirmed.length > 0) this.retain(saver);
+    if (this.#entries.size === 0) return true;
     let state: State | undefined = {};
     await resendOnClose(this.runner.config.closeTimeoutMs, async (scope) => {
       state = await this.#round(scope, state);
       return state?.failure?.indeterminate === false ? undefined : state?.pauseMs;
     });
-    for (const { saver } of this.#entries.values()) this.#drop(saver, "the client is closed");
+    this.#gaveUp = this.#entries.size > 0;
+    for (const { saver } of this.#entries.values()) {
+      this.#drop(saver, "the client is closed");
+      saver.stopWaiting();
+    }
+    return !this.#gaveUp;
+  }
+
+  get #closed(): boolean {
+    return this.#gaveUp || this.runner.closed.signal.aborted;
   }
 
   async #round(scope: Scope, state: State | undefined): Promise<State | undefined> {

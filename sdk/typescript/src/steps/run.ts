@@ -36,6 +36,7 @@ type Standing = "KNOWN" | "UNKNOWN" | "OPEN" | "FINISHED";
 type Work = (context: StepContext) => Promise<StepReport>;
 
 export class StepRun implements Steps {
+  deadline: Steps["deadline"];
   isRejection: Steps["isRejection"];
   /** Most handlers have no steps, so only the first one creates these. */
   #used: Map<string, Standing> | undefined;
@@ -194,7 +195,7 @@ export class StepRun implements Steps {
   }
 
   #saverOf({ pending, scope }: Omit<StepSetting, "found">, grant: ProtectedGrant): StepSaver {
-    return (this.#saver ??= new StepSaver(pending, grant, scope));
+    return (this.#saver ??= new StepSaver(pending, grant, { ...scope, signal: this.deadline }));
   }
 
   #note(name: string, standing: Standing): void {

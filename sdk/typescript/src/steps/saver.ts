@@ -17,6 +17,8 @@ export interface SaverHost {
   save(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined>;
   /** Goes on calling `send` in the background. */
   retain(saver: StepSaver): void;
+  /** The savers that have a step's own request in flight. */
+  readonly sending: Set<StepSaver>;
 }
 
 export class StepSaver implements StepReports {
@@ -33,6 +35,7 @@ export class StepSaver implements StepReports {
   constructor(
     private readonly host: SaverHost,
     readonly grant: ProtectedGrant,
+    /** That of the steps' own requests. */
     private readonly scope: Scope,
   ) {
     this.#waitMs = Math.max(grant.leaseUntilMs - leaseClock(), saveTimeoutMinMs);
@@ -81,13 +84,24 @@ export class StepSaver implements StepReports {
     return undefined;
   }
 
+  /** Ends the steps' wait for a resend, because there will be none. */
+  stopWaiting(): void {
+    for (const wake of this.#waiting.values()) wake();
+  }
+
   #has(name: string): boolean {
     return this.unconfirmed.some((report) => report.name === name);
   }
 
   /** Sends one request at a time, because the server applies the saves of one event in turn. */
   #flush(): Promise<unknown> {
-    if (this.#sending === undefined) return (this.#sending = this.send(this.scope).then(() => (this.#sending = undefined)));
+    if (this.#sending === undefined) {
+      this.host.sending.add(this);
+      return (this.#sending = this.send(this.scope).then(() => {
+        this.host.sending.delete(this);
+        this.#sending = undefined;
+      }));
+    }
     return (this.#next ??= this.#sending.then(() => {
       this.#next = undefined;
       return this.#flush();

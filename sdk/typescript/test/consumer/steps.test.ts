@@ -3,7 +3,7 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { permanent, unavailable, withService } from "../../src/consumer.js";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { type Client, retryable, step } from "../../src/index.js";
+import { type Client, type StepContext, retryable, step } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { withFailingSaves } from "../steps/failing-saves.js";
 import { advanceSeconds, setupConsumer } from "./setup.js";
@@ -165,4 +165,69 @@ test.each([false, true])("a failure report does not release a grant whose step i
   env.start({ handler });
   await advanceSeconds(300);
   expect([env.effects, env.server.lookup("orders", "a").state]).toEqual([["mail"], "IN_DOUBT"]);
+});
+
+/** Stops the loop and then closes the client. Returns how many seconds each took. */
+async function shutDown({ controller, ended }: { controller: AbortController; ended: Promise<unknown> }, client: Client) {
+  const secondsOf = async (work: Promise<unknown>) => {
+    const began = Date.now();
+    await work;
+    return (Date.now() - began) / 1000;
+  };
+  controller.abort();
+  const both = (async () => ({ run: await secondsOf(ended), close: await secondsOf(client.close()) }))();
+  await advanceSeconds(120);
+  return both;
+}
+
+test.each([1, 7, 13, 19, 22, 25, 28])("a silent save does not delay a shutdown: the step takes %i s", async (seconds) => {
+  const env = setupCheckout();
+  const link = env.server.newLink();
+  const client = link.client();
+  env.broker.send(["a"]);
+  const loop = env.start({ handler: env.handlerOf(client, () => sleep(seconds * 1000).then(() => link.slow(0, 60_000))) });
+  await advanceSeconds(1);
+  const took = await shutDown(loop, client);
+  expect(took.run).toBeLessThan(30);
+  expect(took.close).toBeLessThanOrEqual(5.25); // closeTimeoutMs
+  expect(env.broker.queues.parking[0]?.headers["warifu-identity"]).toContain("&step.charge=result.");
+});
+
+// The loop abandons the handler 28 s after the stop, and ends its calls 0.25 s later.
+test.each([27.5, 28.1, 29])("a step's last save ends at the shutdown deadline: the step ends after %d s", async (seconds) => {
+  const env = setupCheckout();
+  env.server.consumer("orders", { leaseMs: 60_000 });
+  const link = env.server.newLink();
+  const client = link.client();
+  const stepEnded = vi.fn();
+  const handler = withService(client, async (_, grant) => {
+    await step(grant, "mail", () => sleep(1000 + seconds * 1000)).finally(stepEnded);
+  });
+  env.broker.send(["a"]);
+  const { controller } = env.start({ handler });
+  await advanceSeconds(1);
+  link.slow(0, 60_000);
+  controller.abort();
+  await advanceSeconds(Math.max(seconds, 28.25) + 0.1);
+  expect(stepEnded).toHaveBeenCalled();
+});
+
+test.each(["works", "saves"])("a failed handler's step that still %s does not delay a shutdown, and is canceled", async (phase) => {
+  const env = setupCheckout();
+  env.server.consumer("orders", { leaseMs: 600_000 });
+  const link = env.server.newLink();
+  const [stepEnded, stopped] = [vi.fn(), vi.fn()];
+  const handler = withService(link.client(), async (_, grant) => {
+    const work = ({ signal }: StepContext) => (phase === "works" ? sleep(1e6, signal) : void link.slow(0, 60_000));
+    void step(grant, "mail", work).then(stepEnded, stepEnded);
+    await sleep(10_000);
+    throw retryable("failed");
+  });
+  env.broker.send(["a"]);
+  const { controller, ended } = env.start({ handler, handlerTimeoutMs: 300_000 });
+  await advanceSeconds(1);
+  controller.abort();
+  void ended.then(stopped);
+  await advanceSeconds(29);
+  expect({ stopped: stopped.mock.calls, steps: stepEnded.mock.calls.length }).toEqual({ stopped: [[undefined]], steps: 1 });
 });

@@ -73,3 +73,24 @@ test.each([1, 4, 7, 10, 16, 22, 28])("a do that is canceled after %i s does not 
   await deliver(link.client(), { message: "unmarked" }, ["reserve"], { timeoutMs: seconds * 1000 }, handler);
   expect(Date.now() - began).toBeLessThanOrEqual(seconds * 1000 + 2250);
 });
+
+test.each([false, true])("close waits for the request of a step that outlives its do: canceled %s", async (canceled) => {
+  const { server, during, run, deliver } = checkout({ leaseMs: 600_000 });
+  const link = server.newLink();
+  const client = link.client();
+  const cancel = new AbortController();
+  const handler = (grant: Grant) => {
+    void run(grant, "reserve").catch(() => undefined);
+    if (canceled) cancel.abort();
+    throw new Error("failed");
+  };
+  const closed = new Promise((resolve) => during.set("reserve", async () => {
+    await sleep(40_000);
+    link.unavailable(3, "save");
+    resolve(sleep(1).then(() => client.close()));
+  }));
+  await deliver(client, { message: "failed" }, [], { signal: cancel.signal }, handler);
+  await settle(closed.then(() => link.unavailable(0))); // the process exits
+  server.clock.advance(600_000);
+  await deliver(server.client(), granted, all);
+});
