@@ -63,6 +63,7 @@ export class Client implements Doer, AsyncDisposable {
   readonly #transport: ClientTransport;
   readonly #gate = new CallGate();
   #closing: Promise<void> | undefined;
+  /** @internal */
   protected readonly saveFailure: Save = (grant, failed, signal) =>
     this.#gate.call("release", { signal, timeoutMs: releaseTimeoutMs }, (scope) => this.#claims.save(scope, grant, failed));
 

@@ -57,6 +57,7 @@ export interface ClaimOptions extends CallOptions {
 
 /** Looks up the effect of an open step. The delay and the lookup follow the rules of {@link Recovery}. */
 export interface StepRecovery extends Pick<Recovery, "delayMs"> {
+  /** Reports whether the step had its effect, and if so, its value. */
   readonly lookup: (doubt: StepDoubt, signal: AbortSignal) => StepLookupResult | Promise<StepLookupResult>;
 }
 

@@ -74,7 +74,8 @@ export class ClaimLifecycle {
   }
 
   claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, options?: ClaimOptions): Promise<Try<Claim>> {
-    if (options?.recovery === undefined && options?.stepRecovery === undefined) return this.claim(scope, event, attempt, undefined);
+    const recovers = options?.recovery !== undefined || options?.stepRecovery !== undefined;
+    if (!recovers) return this.claim(scope, event, attempt, undefined);
     const context = { policies: this.#policies, claim: this.claim.bind(this) };
     return claimWithRecovery(context, scope, event, attempt, options);
   }

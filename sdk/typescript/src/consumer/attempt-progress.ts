@@ -43,7 +43,8 @@ export class AttemptProgress implements ProgressKeeper {
   ): Promise<void> {
     if (!this.ended) this.failed = { ...found, attempt: grant.attempt };
     // The report keeps the record's schedule, unless the effect "save" replaces it.
-    const other = this.#swapReport({ save, grant, failure: { due: 0, giveUp: false, note: found.note, release: noEffect, steps } });
+    const failure = { due: 0, giveUp: false, note: found.note, release: noEffect, steps };
+    const other = this.#swapReport({ save, grant, failure });
     // A wrapping handler has made several claims, or a late one.
     if (other) await send(this.job, other, save).catch(() => undefined);
   }

@@ -283,6 +283,7 @@ export interface MessageRecovery extends Pick<Recovery, "delayMs"> {
 
 /** The same for the lookup of a held step. */
 export interface MessageStepRecovery extends Pick<Recovery, "delayMs"> {
+  /** The message comes last, so that a plain `StepRecovery` works here too. */
   readonly lookup: (doubt: StepDoubt, signal: AbortSignal, message: Message) => StepLookupResult | Promise<StepLookupResult>;
 }
 

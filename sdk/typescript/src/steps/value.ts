@@ -22,7 +22,7 @@ export interface NeedsCodec {
  */
 export type AsJSON<T> = unknown extends T ? unknown
   : T extends string | number | boolean | null ? T
-  : T extends { toJSON(): infer J } ? AsJSON<J>
+  : T extends Record<"toJSON", () => infer J> ? AsJSON<J>
   : T extends bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> ? NeedsCodec
   : T extends readonly unknown[] ? { -readonly [I in keyof T]: AsJSON<T[I]> }
   : T extends (...args: never) => unknown ? null

@@ -1,7 +1,7 @@
 /** The first attempt and a replay get the same value, which has the declared type. */
 
 import { expect, expectTypeOf, test, vi } from "vitest";
-import { type AsJSON, type Grant, type NeedsCodec, retryable, step } from "../../src/index.js";
+import { type AsJSON, type Codec, type Grant, type NeedsCodec, retryable, step } from "../../src/index.js";
 import { createMemoryServer } from "../../src/testing.js";
 
 /** Returns what the call gives or throws in two attempts. */
@@ -38,7 +38,7 @@ test("only the first attempt gets a value that is too large", async () => {
 });
 
 test("a codec keeps the type", async () => {
-  const codec = { encode: String, decode: (stored: unknown) => BigInt(String(stored)) };
+  const codec: Codec<bigint> = { encode: String, decode: (stored) => BigInt(String(stored)) };
   expect(await twice(async (grant) => (await step(grant, "a", () => BigInt(5), { codec })) + 1n)).toEqual([6n, 6n]);
 });
 
