@@ -14,7 +14,7 @@ import type { PolicyCache } from "../failure-policy/policy-cache.js";
 import type { CallRunner } from "../retry/retry.js";
 import { ClaimCalls } from "../retry/claim-calls.js";
 import { type CompleteResult, LifecycleCalls, checkGrant } from "../retry/lifecycle-calls.js";
-import { type Scope, scopeOf } from "../runtime/call-scope.js";
+import { type Scope, scopeOf, waitAtMost } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { PendingSteps } from "../steps/pending.js";
 import { spanOf, withSpan, withTrace } from "../tracing/tracing.js";
@@ -74,7 +74,8 @@ export class ClaimLifecycle {
   }
 
   claimOrRecover(scope: Scope, event: WarifuEvent, attempt: Attempt, options?: ClaimOptions): Promise<Try<Claim>> {
-    if (options?.recovery === undefined && options?.stepRecovery === undefined) return this.claim(scope, event, attempt, undefined);
+    const recovers = options?.recovery !== undefined || options?.stepRecovery !== undefined;
+    if (!recovers) return this.claim(scope, event, attempt, undefined);
     const context = { policies: this.#policies, claim: this.claim.bind(this) };
     return claimWithRecovery(context, scope, event, attempt, options);
   }
@@ -114,17 +115,20 @@ export class ClaimLifecycle {
       if (failure === undefined) this.#abandoner.released(grant);
       return failure;
     }
-    const { consumer, eventId } = grant;
-    const unsent = this.steps.has(consumer, eventId) && (await this.steps.deliver(scope, consumer, eventId));
-    const failure = unsent || (await this.calls.release(scope, grant));
+    const unsaved = await this.steps.flush(scope, grant);
+    if (unsaved !== undefined && unsaved.kind !== "STALE") return unsaved; // the next grant would run the step again
+    // Runs that reuse an attempt ID share a grant, so the queue can have the steps of another run.
+    const failure = (await this.steps.deliver(scope, grant.consumer, grant.eventId)) ?? (await this.calls.release(scope, grant));
     this.#noteRelease(grant, failure);
     return failure;
   }
 
   async #save(scope: Scope, grant: ProtectedGrant, failed: FailedRun): Promise<Failure | undefined> {
-    const unsent = failed.steps?.length ? await this.steps.sendCarried(scope, grant, failed.steps) : undefined;
-    const failure = unsent ?? (await this.calls.save(scope, grant, failed));
-    if (failed.release) this.#noteRelease(grant, failure);
+    const unsaved = await this.steps.flush(scope, grant, failed.steps);
+    if (unsaved !== undefined && !isConclusive(unsaved)) return unsaved;
+    const release = failed.release && unsaved === undefined; // the next grant would run a refused step again
+    const failure = await this.calls.save(scope, grant, { ...failed, release });
+    if (failed.release) this.#noteRelease(grant, failure ?? unsaved);
     return failure;
   }
 
@@ -164,10 +168,13 @@ export class ClaimLifecycle {
     this.#runner.closing.abort();
     const { closeTimeoutMs } = this.#runner.config;
     const untilMs = leaseClock() + closeTimeoutMs;
-    const [unrecorded] = await Promise.all([this.pending.close(), this.steps.close()]);
-    await this.#runner.idle(); // a late grant is abandoned in the background
+    const [unrecorded, stepsSaved] = await Promise.all([this.pending.close(), this.steps.close()]);
+    // Saves that got no answer are still in flight, and each could take a further timeout.
+    const idle = (): Promise<void> =>
+      stepsSaved ? this.#runner.idle() : waitAtMost(this.#runner.idle(), Math.max(untilMs - leaseClock(), 0));
+    await idle(); // a late grant is abandoned in the background
     await this.#abandoner.flush(Math.max(untilMs - leaseClock(), Math.min(closeTimeoutMs, abandonCloseMinMs)));
-    await this.#runner.idle(); // an attempt's fallback may queue a release
+    await idle(); // an attempt's fallback may queue a release
     await this.#abandoned.close();
     this.#runner.closed.abort();
     const unreconciled = await this.failures.close();

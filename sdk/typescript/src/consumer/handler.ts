@@ -108,7 +108,7 @@ export function isUnavailable(error: unknown): boolean {
 
 const outageKinds: readonly ErrorKind[] = ["UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "INTERNAL", "REPLY"];
 
-/** A held step refuses to run while its start cannot be saved. */
+/** A held step refuses to run while its start cannot be saved, and any step fails while its result cannot. */
 function isStepOutage(error: Error): boolean {
   return error instanceof WarifuError && (error.op === "step" || error.op === "save") && outageKinds.includes(error.kind);
 }
@@ -198,7 +198,7 @@ function observingHandler({ client, handler }: Service): MessageHandler {
         call.granted();
         const work: Work<Completion> = (active, started) => {
           started();
-          cancelStepsWith(grant, active);
+          cancelStepsWith(grant, active, supervisor);
           return completionOf(() => handler(call.message, grant, active));
         };
         return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
@@ -235,7 +235,7 @@ async function runGranted(
   try {
     const work: Work<Completion> = async (signal, started) => {
       started();
-      cancelStepsWith(grant, signal);
+      cancelStepsWith(grant, signal, supervisor);
       const completion = await completionOf(() => handler(message, grant, signal));
       finished.put(event, grant, completion);
       return completion;
@@ -249,9 +249,11 @@ async function runGranted(
 }
 
 /** The handler's signal also aborts at its timeout, which `do` does not know. */
-function cancelStepsWith(grant: Grant, signal: AbortSignal): void {
+function cancelStepsWith(grant: Grant, signal: AbortSignal, { deadline }: Supervisor): void {
   const steps = stepsOf(grant);
-  if (steps) steps.signal = signal;
+  if (steps === undefined) return;
+  steps.signal = signal;
+  steps.deadline = deadline;
 }
 
 /** What happened inside one call of `client.do`. */
@@ -281,6 +283,7 @@ export interface MessageRecovery extends Pick<Recovery, "delayMs"> {
 
 /** The same for the lookup of a held step. */
 export interface MessageStepRecovery extends Pick<Recovery, "delayMs"> {
+  /** The message comes last, so that a plain `StepRecovery` works here too. */
   readonly lookup: (doubt: StepDoubt, signal: AbortSignal, message: Message) => StepLookupResult | Promise<StepLookupResult>;
 }
 

@@ -13,6 +13,7 @@ import type { CallRunner } from "../retry/retry.js";
 import { type Scope, unbounded } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { type Failure, notAppliedError } from "../transport/errors.js";
+import { stepsOf } from "./attach.js";
 import { type SaverHost, StepSaver } from "./saver.js";
 import { UnsavedSteps } from "./unsaved.js";
 
@@ -35,9 +36,12 @@ interface State extends Pause {
 
 export class PendingSteps implements SaverHost {
   readonly unsaved = new UnsavedSteps();
+  readonly sending = new Set<StepSaver>();
   /** The latest grant of each event. */
   readonly #entries = new Map<string, Entry>();
   #bytes = 0;
+  /** `close` has given up, so the releases that follow it must not wait for the same saves again. */
+  #gaveUp = false;
   readonly #loop: ResendLoop<State>;
 
   constructor(
@@ -48,7 +52,7 @@ export class PendingSteps implements SaverHost {
   }
 
   async save(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined> {
-    if (this.runner.closed.signal.aborted) return notAppliedError("save", "CLOSED"); // a step can outlive its `do`
+    if (this.#closed) return notAppliedError("save", "CLOSED"); // a step can outlive its `do`
     const failure = await this.calls.saveSteps(scope, grant, reports);
     if (failure === undefined) this.unsaved.remove(grant, reports);
     return failure;
@@ -62,7 +66,7 @@ export class PendingSteps implements SaverHost {
     if (old?.saver.grant.fence === saver.grant.fence) for (const report of old.saver.unconfirmed) saver.add(report);
     if (old !== undefined) this.#remove(old.saver);
     const bytes = entryBytes + sizeOfSteps(saver.unconfirmed);
-    if (this.runner.closed.signal.aborted || this.#bytes + bytes > bytesMax) {
+    if (this.#closed || this.#bytes + bytes > bytesMax) {
       this.#drop(saver, "too many are pending, or the client is closed");
       return;
     }
@@ -71,14 +75,20 @@ export class PendingSteps implements SaverHost {
     this.#loop.wake();
   }
 
-  /** Sends the reports that a failure carries. If that fails, they must still reach the server before the next claim. */
-  async sendCarried(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined> {
-    const own = this.#entries.get(keyOf(grant))?.saver;
-    const saver = own?.grant.fence === grant.fence ? own : new StepSaver(this, grant, unbounded);
-    for (const report of reports) saver.add(report);
+  /**
+   * Sends a grant's unconfirmed reports before its release or its failure. Returns a failure if they remain so, or were refused.
+   * The grant of a run has them even after this queue has dropped them. That of a parked copy needs `carried`.
+   */
+  async flush(scope: Scope, grant: ProtectedGrant, carried: readonly StepReport[] = []): Promise<Failure | undefined> {
+    const own = stepsOf(grant)?.reports;
+    if (own !== undefined) return (await own.send(scope)) ?? own.refusal?.copy();
+    if (carried.length === 0) return undefined;
+    const queued = this.#entries.get(keyOf(grant))?.saver;
+    const saver = queued?.grant.fence === grant.fence ? queued : new StepSaver(this, grant, unbounded);
+    for (const report of carried) saver.add(report);
     const failure = await saver.send(scope);
-    if (failure !== undefined) this.retain(saver);
-    return failure;
+    if (failure !== undefined) this.retain(saver); // they must still reach the server before the next claim
+    return failure ?? saver.refusal?.copy();
   }
 
   has(consumer: string, eventId: string): boolean {
@@ -91,15 +101,26 @@ export class PendingSteps implements SaverHost {
     return entry && this.#deliver(scope, entry);
   }
 
-  /** Resends for at most `closeTimeoutMs`, and logs what remains. */
-  async close(): Promise<void> {
-    if (this.#entries.size === 0) return;
+  /** Resends for at most `closeTimeoutMs`, and logs what remains. Returns false if anything does. */
+  async close(): Promise<boolean> {
+    // A step can outlive its `do`, and then nothing else waits for its request.
+    for (const saver of this.sending) if (saver.unconfirmed.length > 0) this.retain(saver);
+    if (this.#entries.size === 0) return true;
     let state: State | undefined = {};
     await resendOnClose(this.runner.config.closeTimeoutMs, async (scope) => {
       state = await this.#round(scope, state);
       return state?.failure?.indeterminate === false ? undefined : state?.pauseMs;
     });
-    for (const { saver } of this.#entries.values()) this.#drop(saver, "the client is closed");
+    this.#gaveUp = this.#entries.size > 0;
+    for (const { saver } of this.#entries.values()) {
+      this.#drop(saver, "the client is closed");
+      saver.stopWaiting();
+    }
+    return !this.#gaveUp;
+  }
+
+  get #closed(): boolean {
+    return this.#gaveUp || this.runner.closed.signal.aborted;
   }
 
   async #round(scope: Scope, state: State | undefined): Promise<State | undefined> {

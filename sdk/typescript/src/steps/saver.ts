@@ -6,6 +6,7 @@ import { isConclusive } from "../failure-policy/pending-completions.js";
 import { type Scope, waitAtMost, waitUnlessAborted } from "../runtime/call-scope.js";
 import { leaseClock } from "../runtime/clock.js";
 import { Failure } from "../transport/errors.js";
+import type { StepReports } from "./attach.js";
 
 /** The least time for which a step waits for its save, even if its lease is shorter. */
 const saveTimeoutMinMs = 10_000;
@@ -16,12 +17,12 @@ export interface SaverHost {
   save(scope: Scope, grant: ProtectedGrant, reports: readonly StepReport[]): Promise<Failure | undefined>;
   /** Goes on calling `send` in the background. */
   retain(saver: StepSaver): void;
+  /** The savers that have a step's own request in flight. */
+  readonly sending: Set<StepSaver>;
 }
 
-export class StepSaver {
-  /** The reports that have no definite answer yet. */
+export class StepSaver implements StepReports {
   unconfirmed: readonly StepReport[] = [];
-  /** Once it is set, the server accepts no further report. */
   refusal: Failure | undefined;
   /** Why the latest request got no definite answer. */
   #failure: Failure | undefined;
@@ -34,6 +35,7 @@ export class StepSaver {
   constructor(
     private readonly host: SaverHost,
     readonly grant: ProtectedGrant,
+    /** That of the steps' own requests. */
     private readonly scope: Scope,
   ) {
     this.#waitMs = Math.max(grant.leaseUntilMs - leaseClock(), saveTimeoutMinMs);
@@ -69,7 +71,7 @@ export class StepSaver {
     if (!this.#has(report.name)) this.unconfirmed = [...this.unconfirmed, fitAfter(this.unconfirmed, report)];
   }
 
-  /** Sends the unconfirmed reports, and returns a failure if they remain so. Calls may overlap, because a resend is harmless. */
+  /** Calls may overlap, because a resend is harmless. */
   async send(scope: Scope): Promise<Failure | undefined> {
     const reports = this.unconfirmed;
     if (reports.length === 0) return undefined;
@@ -82,13 +84,24 @@ export class StepSaver {
     return undefined;
   }
 
+  /** Ends the steps' wait for a resend, because there will be none. */
+  stopWaiting(): void {
+    for (const wake of this.#waiting.values()) wake();
+  }
+
   #has(name: string): boolean {
     return this.unconfirmed.some((report) => report.name === name);
   }
 
   /** Sends one request at a time, because the server applies the saves of one event in turn. */
   #flush(): Promise<unknown> {
-    if (this.#sending === undefined) return (this.#sending = this.send(this.scope).then(() => (this.#sending = undefined)));
+    if (this.#sending === undefined) {
+      this.host.sending.add(this);
+      return (this.#sending = this.send(this.scope).then(() => {
+        this.host.sending.delete(this);
+        this.#sending = undefined;
+      }));
+    }
     return (this.#next ??= this.#sending.then(() => {
       this.#next = undefined;
       return this.#flush();
