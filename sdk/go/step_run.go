@@ -243,6 +243,7 @@ func (r *stepRun) summary() stepsSummary {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := stepsSummary{unknown: r.mu.unsettled > 0, finished: r.mu.finished, saver: r.mu.saver}
+	s.unknown = s.unknown || s.saver != nil && s.saver.refused()
 	if len(r.mu.open) > 0 {
 		s.open = r.mu.open[0]
 	}

@@ -2,6 +2,7 @@ package warifu
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -92,6 +93,13 @@ func (s *stepSaver) pending() []progress.Step {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.mu.unconfirmed)
+}
+
+// refused reports whether the record lacks a report although the grant is still its latest.
+func (s *stepSaver) refused() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.refusal != nil && !errors.Is(s.mu.refusal, ErrStale)
 }
 
 func (s *stepSaver) resendInBackground() {

@@ -3,7 +3,7 @@
 import { WarifuError } from "../api/error.js";
 import type { Digest, Grant, ProtectedGrant } from "../api/event.js";
 import { type StepReport, fitAfter, isStepName, stepNameLimit, stepReport, stepsMax } from "../api/step-report.js";
-import { findMark, retryable } from "../do/handler-error.js";
+import { findMark } from "../do/handler-error.js";
 import { isConclusive } from "../failure-policy/pending-completions.js";
 import { type Scope, waitAtMost } from "../runtime/call-scope.js";
 import { type Failure, invalid, notAppliedError } from "../transport/errors.js";
@@ -11,6 +11,7 @@ import type { FoundSteps } from "../transport/step-messages.js";
 import { type StepContext, type StepReports, type Steps, attachSteps } from "./attach.js";
 import { stepKey } from "./key.js";
 import type { PendingSteps } from "./pending.js";
+import { StepRefusal } from "./refusal.js";
 import { StepSaver } from "./saver.js";
 
 /** Limits how long a failed handler's running steps delay its `do`. */
@@ -110,7 +111,7 @@ export class StepRun implements Steps {
 
   /** Checks that the step may run, and returns what the record has of it. */
   #admit(name: string): StepReport | undefined {
-    const refusal = (limit: string): Error => retryable(invalid("step", "name", limit).error());
+    const refusal = (limit: string): Error => new StepRefusal(invalid("step", "name", limit).error());
     if (!isStepName(name)) throw refusal(stepNameLimit);
     const interruption = this.#interruption();
     if (interruption) throw interruption;
@@ -125,9 +126,9 @@ export class StepRun implements Steps {
   }
 
   #interruption(): Error | undefined {
-    if (this.#doSignal.aborted) return retryable(this.#doSignal.reason);
-    if (this.signal.aborted) return retryable(this.signal.reason);
-    return this.#ended ? retryable(notAppliedError("step", "CANCELED", "the handler has ended").error()) : undefined;
+    if (this.#doSignal.aborted) return new StepRefusal(this.#doSignal.reason);
+    if (this.signal.aborted) return new StepRefusal(this.signal.reason);
+    return this.#ended ? new StepRefusal(notAppliedError("step", "CANCELED", "the handler has ended").error()) : undefined;
   }
 
   async #perform(name: string, held: boolean, work: Work, recorded: StepReport | undefined): Promise<StepReport> {
@@ -146,7 +147,8 @@ export class StepRun implements Steps {
     try {
       report = await work(this.#contextOf(name));
     } catch (error) {
-      if (findMark(error) === undefined && this.isRejection?.(error) !== true) throw error;
+      const mark = findMark(error);
+      if ((mark === undefined || mark instanceof StepRefusal) && this.isRejection?.(error) !== true) throw error;
       await saver?.withdraw(start);
       this.#note(name, "KNOWN");
       throw error;
@@ -159,11 +161,11 @@ export class StepRun implements Steps {
     const { grant } = this;
     if (grant.unprotected) {
       const detail = `step ${JSON.stringify(start.name)} is held, so it does not run unprotected`;
-      throw retryable(notAppliedError("step", "UNAVAILABLE", detail).error());
+      throw new StepRefusal(notAppliedError("step", "UNAVAILABLE", detail).error());
     }
     const saver = this.#saverOf(setting, grant);
     const failure = await setting.pending.save({ ...setting.scope, signal: this.signal }, grant, [start]);
-    const refusal = failure ? retryable(this.#errorOf(failure)) : this.#interruption();
+    const refusal = failure ? new StepRefusal(this.#errorOf(failure)) : this.#interruption();
     if (refusal === undefined) return saver;
     // A resend can be stale after the first try has applied.
     if (failure?.notApplied !== true || failure.kind === "STALE") await saver.withdraw(start);
@@ -183,7 +185,7 @@ export class StepRun implements Steps {
     if (failure === undefined) return report;
     // The server may yet accept the result, and a release is sent only after it.
     const detail = `the result of step ${JSON.stringify(report.name)} is not saved yet`;
-    throw retryable(new WarifuError({ op: "step", kind: "UNAVAILABLE", detail, notApplied: false, cause: failure.error() }));
+    throw new StepRefusal(new WarifuError({ op: "step", kind: "UNAVAILABLE", detail, notApplied: false, cause: failure.error() }));
   }
 
   /** Also stops the handler if the event has another owner. */

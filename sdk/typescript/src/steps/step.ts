@@ -3,10 +3,11 @@
 import { WarifuError } from "../api/error.js";
 import type { Grant } from "../api/event.js";
 import { stepReport, withoutResult } from "../api/step-report.js";
-import { retryable, throwIfError } from "../do/handler-error.js";
+import { throwIfError } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { invalid } from "../transport/errors.js";
 import { type StepContext, stepsOf } from "./attach.js";
+import { StepRefusal } from "./refusal.js";
 import { type AsJSON, type Codec, finishedWith, valueOf } from "./value.js";
 
 /** Options for `step`. */
@@ -66,7 +67,7 @@ export async function step<T>(
 ): Promise<unknown> {
   const steps = stepsOf(grant);
   if (steps === undefined) throw invalid("step", "grant", "the one that a handler of do has received").error();
-  if (typeof run !== "function") throw retryable(invalid("step", "run", "a function").error());
+  if (typeof run !== "function") throw new StepRefusal(invalid("step", "run", "a function").error());
   const own: { value?: T; failure?: { readonly error: unknown } } = {};
   const report = await steps.run(name, Boolean(hold), async (context) => {
     const value = throwIfError(await run(context));
@@ -84,6 +85,6 @@ export async function step<T>(
   } catch (cause) {
     if (grant?.unprotected === true && grant.observed === true) return own.value; // observing must not fail a handler
     const detail = `step ${JSON.stringify(name)}: ${messageOf(cause)}`;
-    throw retryable(new WarifuError({ op: "step", kind: "NO_RESULT", detail, notApplied: true, cause })); // every effect is known
+    throw new StepRefusal(new WarifuError({ op: "step", kind: "NO_RESULT", detail, notApplied: true, cause })); // every effect is known
   }
 }

@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, test, vi } from "vitest";
 import { Reason } from "../../src/gen/warifu/v1/error_pb.js";
-import { type Grant, type Handler, isRetryable, retryable } from "../../src/index.js";
+import { type Grant, type Handler, isRetryable, retryable, step } from "../../src/index.js";
 import { sleep } from "../../src/runtime/clock.js";
 import { advanceSeconds } from "../consumer/setup.js";
 import { all, checkout, granted, notSaved, order, settle } from "./checkout.js";
@@ -46,6 +46,17 @@ test.each(["at once", "before the release", "before its resend"])("a result that
   await advanceSeconds(300);
   expect(link.requests("release")).toBe(0);
   await deliver(server.client(), { decision: "IN_DOUBT" }, ["reserve"]);
+});
+
+test("the refusal of an inner step leaves the outer one open", async () => {
+  const { server, effects, run, deliver } = checkout();
+  const handler: Handler = (grant) => step(grant, "charge", async () => {
+    effects.push("charge");
+    await run(grant, "");
+  }, { hold: true });
+  await deliver(server.client(), { kind: "IN_DOUBT" }, ["charge"], {}, handler);
+  await advanceSeconds(300);
+  await deliver(server.client(), { decision: "IN_DOUBT" }, ["charge"]);
 });
 
 test("a failed save of one remembered result keeps the others", async () => {
