@@ -35,13 +35,16 @@ func TestSpilledStepResultsEndWithTheirEvent(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*testing.T, storage.Store, *storagetest.Clock, claim.Record){
 		"completed": func(t *testing.T, s storage.Store, _ *storagetest.Clock, rec claim.Record) {
+			t.Helper()
 			mustFind(t, s.Transition, ownerTransition(claim.Complete, rec, smallResult()))
 		},
 		"forgotten": func(t *testing.T, s storage.Store, clock *storagetest.Clock, rec claim.Record) {
+			t.Helper()
 			clock.Advance(2 * matrixLease)
 			mustFind(t, s.Replace, []claim.Swap{claim.NewSwap(claim.Forget, &rec, nil)})
 		},
 		"resolved and swept": func(t *testing.T, s storage.Store, clock *storagetest.Clock, rec claim.Record) {
+			t.Helper()
 			resolve := claim.NewSwap(claim.ResolveComplete, &rec, nil)
 			resolve.Result, resolve.Expected = smallResult(), claim.InProgress
 			mustFind(t, s.Replace, []claim.Swap{resolve})

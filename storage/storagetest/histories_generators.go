@@ -143,7 +143,7 @@ func drawTransition(t *rapid.T, owner claim.Record) claim.Transition {
 		return release(owner)
 	case claim.Abandon:
 		return abandon(owner)
-	case claim.Complete:
+	case claim.Complete, claim.SaveSteps:
 	}
 	return complete(owner, drawResult(t))
 }

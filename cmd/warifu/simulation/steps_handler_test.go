@@ -82,6 +82,7 @@ func (h stepHandler) call(s *step) (string, error) {
 	case timesOut:
 		result, known = failed, false
 		return "", errHandler
+	default:
 	}
 	l.stepEffect(c)
 	if known = false; !h.wait(s.work / 2) {
@@ -92,6 +93,7 @@ func (h stepHandler) call(s *step) (string, error) {
 		panic(errHandler)
 	case failsAfterEffect:
 		return "", errHandler
+	default:
 	}
 	result, known = succeeded, true
 	return c.value, nil

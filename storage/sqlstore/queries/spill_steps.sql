@@ -1,15 +1,16 @@
--- Moves step results out of their records, or each later save would write them again.
-WITH moved AS (
-  INSERT INTO claim_bodies (shard, key, fence, body)
-  SELECT c.shard, c.key, -coalesce(c.spilled, 0) - octet_length(c.result), c.result
+-- Moves step results out of their records, or each later save would write them again. A record must
+-- still have the results that were read.
+WITH seen AS MATERIALIZED (
+  SELECT c.shard, c.key, c.result
   FROM
     unnest($1::INT2[], $2::BYTEA[]) AS i (shard, key)
     JOIN claim_records AS c ON c.shard = i.shard AND c.key = i.key
-  WHERE c.state IN (1, 2, 3) AND c.result IS NOT NULL
-  FOR UPDATE OF c
-  RETURNING shard, key, fence
+), moved AS (
+  UPDATE claim_records AS c
+  SET result = NULL, spilled = coalesce(c.spilled, 0) + octet_length(c.result)
+  FROM seen AS i
+  WHERE c.shard = i.shard AND c.key = i.key AND c.state IN (1, 2, 3) AND c.result = i.result
+  RETURNING c.shard, c.key, c.spilled, i.result
 )
-UPDATE claim_records AS c
-SET result = NULL, spilled = -i.fence
-FROM moved AS i
-WHERE c.shard = i.shard AND c.key = i.key
+INSERT INTO claim_bodies (shard, key, fence, body)
+SELECT m.shard, m.key, -m.spilled, m.result FROM moved AS m
