@@ -195,7 +195,7 @@ func (in *installation) fillRequest(m protoreflect.Message, n *resourceNames, wi
 		"reason": "r", "change_id": "", "new_name": "", "note": "", "environment": "", "assignee": "", "consumer_prefix": "",
 		"content_type": "", "scheme": "s", "labels": "l", "expected_version": int64(1), "expected_id": int64(4), "scopes": "claim", "kind": "",
 		"history_worker": "w", "history_trace_id": "", "history_operation": "POST /", "history_reference": "k", "reference": "", "month": "",
-		"alias": n.consumer + "x",
+		"alias": n.consumer + "x", "step": "", // only the resolutions of a step accept one
 	}
 	values["group"], values["person"], values["search"] = n.consumer, n.consumer, n.consumer
 	if list == "ListAuditRequest" {

@@ -62,7 +62,7 @@ var (
 	nameInText    = regexp.MustCompile(`^(?:(\w+)\.)?([A-Z]\w*)`)
 	nameOfSDK     = regexp.MustCompile(`^(Err|With|Action)[A-Z]`)
 	optionName    = regexp.MustCompile(`^(?:[A-Z][a-z]+){2,}$`)
-	variableTypes = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim"}
+	variableTypes = map[string]string{"client": "Client", "result": "Result", "grant": "Grant", "claim": "Claim", "server": "Server"}
 )
 
 // foreignNames look like options, but come from AWS, Twilio, a Python library or the TypeScript SDK.

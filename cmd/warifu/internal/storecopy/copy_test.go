@@ -104,10 +104,10 @@ func wantRecordIndexes(t *testing.T, s serverStore, p *testStore) {
 	for shard := range must(s.Stats(ctx)).Shards {
 		overdue += len(must(s.Lapsed(ctx, storage.LapseStep{Shard: shard, Limit: 10})).Records)
 	}
-	// After 100 hours, the sweep keeps only the 2 records that wait for an operator: "in doubt" and "overdue".
+	// After 100 hours, the sweep keeps only the 3 records that wait for an operator: "in doubt", "overdue" and the half-done "released".
 	p.clock.Advance(100 * time.Hour)
-	if swept := sweep(ctx, s); overdue != 1 || swept != transfer.BatchItems+6 {
-		t.Errorf("the lease monitor found %d records and the sweep deleted %d, want 1 and all but 2", overdue, swept)
+	if swept := sweep(ctx, s); overdue != 1 || swept != transfer.BatchItems+5 {
+		t.Errorf("the lease monitor found %d records and the sweep deleted %d, want 1 and all but 3", overdue, swept)
 	}
 }
 

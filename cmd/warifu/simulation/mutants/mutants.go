@@ -84,7 +84,7 @@ var mutants = []mutant{
 	{"unprotected-grant-kept", "sdk/go/claim.go", "c.startExpiry(&result.Grant, s.lease)", ""},
 
 	// Steps: the save.
-	{"step-save-not-awaited", "sdk/go/step_run.go", "return Retryable(marks.UnavailableError{Err: err})", "return nil"},
+	{"step-save-not-awaited", "sdk/go/step_run.go", "return stepRefusal(marks.UnavailableError{Err: err})", "return nil"},
 	{"late-step-not-released", "sdk/go/step_run.go", "err != nil && !IsRetryable(err))", "err != nil)"},
 
 	// Steps: the replay.

@@ -32,7 +32,8 @@ func fullReplies() []proto.Message {
 	claimResponse := func() *warifuv1.ClaimResponse {
 		return &warifuv1.ClaimResponse{
 			Consumer: text(), EventId: text(), Accepted: proto.Bool(true), ExpiresAt: timestamppb.New(time.Unix(1, 2)),
-			Grant:  &warifuv1.Grant{Fence: 1, AttemptId: text()},
+			Grant: &warifuv1.Grant{Fence: 1, AttemptId: text()},
+			Steps: []*warifuv1.Step{{Name: text(), Result: []byte("1")}}, RecordConsumer: text(),
 			Result: &warifuv1.StoredResult{Result: []byte("body"), ContentType: text(), Metadata: map[string]string{text(): text()}},
 		}
 	}
