@@ -20,13 +20,15 @@ _AGE_MAX = 3600  # keeps a result from outliving its record, whose ID could be u
 @dataclass
 class _Entry:
     digests: frozenset[Digest]
-    attempt: int = 0  # the latest that has added a step; 0 for an unprotected run
+    fence: int = 0  # of the latest grant that has added a step; 0 for an unprotected run
+    attempt: int = 0  # of the same grant
     at: float = field(default_factory=time.monotonic)
     steps: dict[str, StepReport] = field(default_factory=dict)
 
     def belongs_to(self, grant: Grant) -> bool:
         """A new record, as after an operator has forgotten the event, counts its attempts anew."""
-        return self.digests == frozenset(grant.event.digests) and (grant.unprotected or grant.attempt > self.attempt)
+        recreated = grant.fence > self.fence and grant.attempt <= self.attempt
+        return not recreated and self.digests == frozenset(grant.event.digests)
 
 
 class UnsavedSteps:
@@ -54,14 +56,25 @@ class UnsavedSteps:
             self._prune()
             if self._bytes + _size(step) > _BYTES_MAX:
                 return
-            if key in self._entries and self._entries[key].digests != digests:
+            if key in self._entries and not self._entries[key].belongs_to(grant):
                 self._drop(key)
             entry = self._entries.setdefault(key, _Entry(digests))
-            entry.attempt, entry.at = max(entry.attempt, grant.attempt), time.monotonic()
+            if grant.fence > entry.fence:
+                entry.fence, entry.attempt = grant.fence, grant.attempt
+            entry.at = time.monotonic()
             self._entries.move_to_end(key)
             if step.name not in entry.steps:
                 entry.steps[step.name] = step
                 self._bytes += _size(step)
+
+    def remove(self, grant: Grant, name: str) -> None:
+        """Follows a save. The result must not outlast its record."""
+        if self._entries:
+            with self._lock:
+                if (entry := self._entries.get(_key(grant.event))) and (step := entry.steps.pop(name, None)):
+                    self._bytes -= _size(step)
+                    if not entry.steps:
+                        self._drop(_key(grant.event))
 
     def forget(self, event: Event) -> None:
         if self._entries:
