@@ -12,7 +12,7 @@ import pytest
 from celery.backends.base import Backend
 from celery.concurrency.solo import TaskPool
 from celery.worker.request import Request
-from harness import fails_with
+from harness import fails_with, until
 
 import warifu
 from warifu.celery import WarifuTask
@@ -305,6 +305,32 @@ def test_task_id_of_an_earlier_chord_counts_in_the_next(chords, key):
         chords.deliver(*chords.start(key, task_id=key))
         chords.drain()
     assert chords.joined == [[key], [key]]
+
+
+def test_outage_at_a_save_needs_no_operator_and_no_retry_under_hold(server, proxy, held_event):
+    with warifu.Client(proxy.url, api_key=server.key, timeout=1) as client:
+        bench, charges, retries = Bench(client), [], []
+
+        def charge():
+            charges.append(1)
+            proxy.cut = True
+            return "paid"
+
+        options = {"client": client, "consumer": held_event.consumer, "lease": 1, "autoretry_for": [Exception], "shared": False}
+
+        @bench.app.task(base=WarifuTask, name="checkout", bind=True, event_id="order", **options)
+        def checkout(self, order):
+            retries.append(self.request.retries)
+            return warifu.step("charge", charge)
+
+        result = checkout.delay(held_event.id)
+        waiting, _ = bench.countdown(*bench.take())
+        until(lambda: server.state(held_event) == "IN_DOUBT")
+        proxy.cut = False
+        until(lambda: server.state(held_event) == "RELEASED")
+        bench.deliver(waiting)
+        bench.drain()
+    assert (result.result, retries, charges) == ("paid", [0, 0], [1])
 
 
 @pytest.mark.parametrize("fault", ["error", "retry", "Retryable", "outage", "outage in a group"])

@@ -12,11 +12,13 @@ from typing import Unpack, cast
 from warifu._client import BaseClient, unless_rejected
 from warifu._codec import function_codec
 from warifu._delivery import Delivery, Options
+from warifu._errors import StepError
 from warifu._event import Digests, Event, EventId, event_reader
 from warifu._lease import Grant
 from warifu._loop import LoopState, Turn
 from warifu._recovery import Doubt, Lookup, looking_up
 from warifu._result import Result
+from warifu._step_run import running_steps
 from warifu._transactions import refuse_transaction_async
 
 _LOOKUP_TIMEOUT = 60
@@ -97,10 +99,15 @@ async def _look_up(lookup: Lookup) -> object:
 
 
 class _LeaseWatch:
-    """Cancels the block once the grant's lease is lost, and then raises LEASE_LOST."""
+    """Cancels the block once the grant's lease is lost, and then raises LEASE_LOST.
+
+    If a step was waiting for the server, it raises the error that a blocking step would, so that a release can follow.
+    """
 
     def __init__(self, grant: Grant) -> None:
         self._grant, self._limit = grant, asyncio.timeout(None)
+        self._steps = running_steps.get()
+        self._interrupted: list[str] = []
 
     async def __aenter__(self) -> None:
         await self._limit.__aenter__()
@@ -111,6 +118,9 @@ class _LeaseWatch:
         try:
             await self._limit.__aexit__(kind, error, trace)
         except TimeoutError:
+            if self._interrupted:
+                name = self._interrupted[0]
+                raise StepError("UNAVAILABLE", f"the lease has ended while step {name!r} waited for the server", name) from error
             self._grant.check()
             raise
 
@@ -119,4 +129,5 @@ class _LeaseWatch:
         if remaining:  # a renewal can also learn of a loss before the lease's end
             self._timer = loop.call_later(min(remaining, 1), self._check)
         else:
+            self._interrupted = self._steps.waiting.copy() if self._steps else []
             self._limit.reschedule(loop.time())

@@ -2,7 +2,7 @@
 
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -24,9 +24,6 @@ _RESEND_FOR = 24 * 3600
 _ABANDON_FOR = 3600
 _TAKEOVER_DELAY = 1  # after so many seconds, the background sends a report whose caller is stuck or interrupted
 _METHODS = {"completion": "Complete", "release": "Release", "step": "Save"}
-# The server records no unprotected run while another attempt holds its event. Freeing an event before it knows that
-# a start had no effect would put it in doubt.
-_SENT_FIRST = {"unprotected run": "abandoned attempt", "release": "step", "abandoned attempt": "step"}
 
 
 @dataclass(eq=False)
@@ -37,12 +34,17 @@ class Report:
     owner: object  # keeps the engine of a dropped client alive, so that the exit handler finds this report
     stored: Stored | None = None  # the outcome of a handler that finished
     step: StepReport | None = None
-    on_refusal: Callable[[], None] | None = None  # runs before the event's next claim can be sent
+    after: Sequence[Report] = ()  # for a report that frees a grant, those of its steps
+    on_answer: Callable[[WarifuError | None], None] | None = None  # gets any refusal, before the event's next claim is sent
     created: float = field(default_factory=time.monotonic)
     due: float = 0  # for a completion or a step's result, when its lease ends, so that another attempt could repeat the effect
     answered: bool = False
     delay: float = 0  # the seconds between the last send and the next
     error: WarifuError | None = None  # the last failure; once the report is answered, why the server refused it
+
+    @property
+    def refusal(self) -> WarifuError | None:
+        return self.error if self.answered else None
 
     @property
     def size(self) -> int:
@@ -117,8 +119,8 @@ class Backlog:
             error = failure
         delay = resend_delay(report, error, state, time.monotonic() - report.created)
         answered = error is None or delay is None
-        if error and answered and report.on_refusal:
-            report.on_refusal()
+        if answered and report.on_answer:
+            report.on_answer(error)
         with self._lock:
             if report not in self._jobs:  # a concurrent send has ended it
                 return report.answered
@@ -146,12 +148,14 @@ class Backlog:
             _log_unrecorded(report)
 
     def _send_earlier(self, report: Report) -> Flow[None]:
-        for other in self.of(report.event) if report.kind in _SENT_FIRST else ():
-            if other.kind != _SENT_FIRST[report.kind] or (yield from self.send(other)):
-                continue
-            if other.step:
-                raise unsaved_step(other)
-            return
+        # Without its steps, a freed event would repeat a finished one, or go into doubt over a start that had no effect.
+        for step in report.after:
+            if not (yield from self.send(step)) or (step.refusal and step.refusal.kind != "STALE"):
+                raise unsaved_step(step)
+        if report.kind == "unprotected run":  # the server records none while another attempt holds its event
+            for other in self.of(report.event):
+                if other.kind == "abandoned attempt" and not (yield from self.send(other)):
+                    return
 
     def _send_last(self, report: Report, until: float) -> Flow[None]:
         while not (yield from self.send(report)) and report in self._jobs and time.monotonic() < until:

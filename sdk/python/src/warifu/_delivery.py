@@ -12,7 +12,7 @@ from warifu._backlog import Report, ReportKind, unsaved_step
 from warifu._calls import Call
 from warifu._codec import Codec, handler_codec
 from warifu._engine import Engine
-from warifu._errors import Reject, Retryable, StepError, WarifuError, handler_failure, open_step_error
+from warifu._errors import Reject, Retryable, StepError, WarifuError, handler_failure, open_step_error, ungrouped
 from warifu._event import Event
 from warifu._flow import Flow, Pause, Task, deadline
 from warifu._lease import Grant, Lease, running
@@ -59,6 +59,7 @@ class Delivery[T]:
         self._lease: Lease | None = None
         self._steps: StepRun  # set with the grant
         self._report: Report | None = None
+        self._step_reports: Sequence[Report] = ()  # unconfirmed when the handler gave up its grant
         self._task: Task[object] | None = None  # the last flow that ran in the background
         self.end: Result[T] | WarifuError = WarifuError("HANDLER_FAILED", "the handler has not ended")
         self._may_fail_open = engine.enter(event)
@@ -129,10 +130,11 @@ class Delivery[T]:
                 self._steps.end()
         except Reject as rejection:
             finish(rejection.value, "REJECTED")
-        except BaseException as cause:
-            steps = self._steps.summary()
+        except BaseException as raised:
+            cause, steps = ungrouped(raised), self._steps.summary()
             if isinstance(cause, Retryable | StepError) and not steps.unknown:
                 self.end = handler_failure(cause, released=True)
+                self._step_reports = steps.unconfirmed
                 self._release(grant, started, after_steps=steps.finished)
                 return
             if self._report is None:
@@ -255,7 +257,7 @@ class Delivery[T]:
             self._report.due = self._report.created + max(grant.remaining, self._engine.timeout)
 
     def _add_report(self, kind: ReportKind, fields: _wire.Body, stored: Stored | None = None) -> Report:
-        report = Report(kind, self._event, self._identity | fields, self._engine, stored)
+        report = Report(kind, self._event, self._identity | fields, self._engine, stored, after=self._step_reports)
         self._engine.backlog.add(report)
         return report
 

@@ -77,6 +77,13 @@ def handler_failure(cause: Exception, *, released: bool) -> WarifuError:
     return error
 
 
+def ungrouped(error: BaseException) -> BaseException:
+    """A group of nothing but steps' own failures, as a TaskGroup raises it, means the same as its first."""
+    if isinstance(error, BaseExceptionGroup) and error.split(StepError)[1] is None:
+        return ungrouped(error.exceptions[0])
+    return error
+
+
 def open_step_error(name: str) -> WarifuError:
     error = WarifuError("IN_DOUBT", f"the outcome of step {name!r} is unknown")
     error.reason, error.step = "STEP_OPEN", name

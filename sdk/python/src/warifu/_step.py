@@ -52,12 +52,20 @@ async def async_step[T](name: str, function: Callable[[], Awaitable[T]], /, **op
             await refuse_transaction_async()
     engine, loop = call.run.engine, asyncio.get_running_loop()
     shared = engine.loops.get(loop) or LoopState(loop, engine.timeout)  # a blocking handler may run its own loop
+
+    async def run[R](flow: Flow[R]) -> R:
+        call.run.waiting.append(name)
+        try:
+            return await shared.result(engine.background.start(flow))
+        finally:
+            call.run.waiting.remove(name)
+
     with closing(call):
-        if await shared.result(engine.background.start(call.begin())):
+        if await run(call.begin()):
             with call.running() as finish:
                 value = function()
                 finish(await value if inspect.isawaitable(value) else value)
-            await shared.result(engine.background.start(call.confirm()))
+            await run(call.confirm())
         return call.value()
 
 

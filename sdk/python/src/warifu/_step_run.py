@@ -19,8 +19,7 @@ class _Phase(Enum):
     STARTING = auto()  # its start may be saved, but its function has not been called
     RUNNING = auto()  # or its function has ended with an unknown outcome
     OPEN = auto()  # the same, for a held step
-    SAVING = auto()  # it has had its effect, which the next worker may not learn
-    FINISHED = auto()
+    FINISHED = auto()  # its result may be unconfirmed, because a release is sent only after it
 
 
 @dataclass(frozen=True)
@@ -30,6 +29,7 @@ class Summary:
     unknown: bool  # the next worker cannot know the outcome of a step
     finished: bool  # a step has had its effect, in this run or an earlier one
     open: str | None  # a held step whose outcome is unknown
+    unconfirmed: tuple[Report, ...]  # they must precede a release
 
 
 class StepRun:
@@ -41,8 +41,10 @@ class StepRun:
         self._recorded = read_steps(answer)  # as of the grant
         self._lock = _threads.new_lock()
         self._phases: dict[str, _Phase] = {}
+        self._unconfirmed: dict[str, Report] = {}  # by the step's name
         self._count = len(self._recorded)  # of the event's steps
         self._ended = False
+        self.waiting: list[str] = []  # the async steps that wait for the server
         engine.unsaved_steps.begin(grant)
 
     def begin(self, name: str, *, hold: bool) -> Flow[StepReport | None]:
@@ -97,11 +99,12 @@ class StepRun:
             self.engine.unsaved_steps.put(self.grant, step)
             self._move(step.name, _Phase.FINISHED)
             return None
-        self._move(step.name, _Phase.SAVING)
         report = self._report(step)
         report.due = report.created + max(self.grant.remaining, self.engine.timeout)
-        report.on_refusal = partial(self.engine.unsaved_steps.put, self.grant, step)
-        self.engine.backlog.add(report)
+        report.on_answer = partial(self._answered, step)
+        with self._lock:
+            self._phases[step.name], self._unconfirmed[step.name] = _Phase.FINISHED, report
+            self.engine.backlog.add(report)
         return report
 
     def confirm(self, report: Report | None) -> Flow[None]:
@@ -114,7 +117,8 @@ class StepRun:
         if report.error or not report.answered:
             cause = report.error or WarifuError("UNAVAILABLE", "the server has not answered")
             raise self._failed_save(report.step.name, "has run, but its result is not confirmed", cause)
-        self._move(report.step.name, _Phase.FINISHED)
+        with self._lock:
+            del self._unconfirmed[report.step.name]
 
     def end(self) -> None:
         """No step starts after the handler. A start in flight is withdrawn now, so that this precedes any release."""
@@ -126,12 +130,20 @@ class StepRun:
 
     def summary(self) -> Summary:
         with self._lock:
-            phases = dict(self._phases)
+            phases, unconfirmed = dict(self._phases), tuple(self._unconfirmed.values())
+        refused = any(report.refusal and report.step and report.step.status == "FINISHED" for report in unconfirmed)
         return Summary(
-            unknown=any(phase in (_Phase.RUNNING, _Phase.OPEN, _Phase.SAVING) for phase in phases.values()),
+            unknown=refused or any(phase in (_Phase.RUNNING, _Phase.OPEN) for phase in phases.values()),
             finished=_Phase.FINISHED in phases.values() or any(step.status == "FINISHED" for step in self._recorded.values()),
             open=next((name for name, phase in phases.items() if phase is _Phase.OPEN), None),
+            unconfirmed=unconfirmed,
         )
+
+    def _answered(self, step: StepReport, refusal: WarifuError | None) -> None:
+        if refusal:
+            self.engine.unsaved_steps.put(self.grant, step)
+        else:
+            self.engine.unsaved_steps.remove(self.grant, step.name)
 
     def _save_start(self, name: str) -> Flow[None]:
         if self.grant.unprotected:
@@ -171,7 +183,7 @@ class StepRun:
         self._phases[name] = _Phase.IDLE
         if not started:
             return None
-        report = self._report(StepReport(name, "NO_EFFECT", self._number(name)))
+        report = self._unconfirmed[name] = self._report(StepReport(name, "NO_EFFECT", self._number(name)))
         self.engine.backlog.add(report)
         return report
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from harness import TIMEOUT, fails_with, until
+from harness import ALL, TIMEOUT, fails_with, until
 from step_clients import fail
 
 import warifu
@@ -124,6 +124,55 @@ def test_cancellation_during_a_save_still_saves_the_result(run, proxy, server, e
 
     assert run(scenario)
     assert server.steps(event) == {"a": "FINISHED"}
+
+
+def test_close_waits_for_a_save_that_outlives_its_delivery(run, proxy, server, event):
+    arrived, passing = delay_saves(proxy, "FINISHED")
+
+    async def scenario(client):
+        task = asyncio.create_task(client.do(event, lambda _: warifu.async_step("a", partial(asyncio.sleep, 0))))
+        await asyncio.to_thread(arrived.wait, TIMEOUT)
+        task.cancel()
+        await asyncio.wait([task])
+        closed, closing = await asyncio.wait([asyncio.create_task(client.close())], timeout=0.5)
+        passing.set()
+        await asyncio.gather(*closing)
+        return closed
+
+    assert not run(scenario)
+    assert server.steps(event) == {"a": "FINISHED"}
+
+
+@pytest.mark.parametrize("lease_lost", [False, True])
+def test_late_saves_of_a_task_group_are_followed_by_a_release(proxy, server, held_event, lease_lost):
+    async def handler(_):
+        proxy.lose_requests.update(Save=ALL, Extend=ALL if lease_lost else 0)
+        async with asyncio.TaskGroup() as group:
+            for name in "ab":
+                group.create_task(warifu.async_step(name, partial(asyncio.sleep, 0)))
+
+    async def main():
+        async with warifu.AsyncClient(proxy.url, api_key=server.key, timeout=1) as client:
+            with fails_with("UNAVAILABLE"):
+                await client.do(held_event, handler, lease=2)
+            proxy.lose_requests.clear()
+
+    asyncio.run(main())
+    assert (server.state(held_event), server.steps(held_event)) == ("RELEASED", {"a": "FINISHED", "b": "FINISHED"})
+
+
+def test_lost_lease_during_the_save_of_a_nested_event_releases_nothing(run, proxy, event):
+    _, passing = delay_saves(proxy, "FINISHED")
+    proxy.lose_requests["Extend"] = ALL
+
+    async def scenario(client):
+        inner = replace(event, id=f"{event.id}/inner"), lambda _: warifu.async_step("a", partial(asyncio.sleep, 0))
+        with fails_with("LEASE_LOST"):
+            await client.do(event, lambda _: client.do(*inner), lease=1)
+        passing.set()
+
+    run(scenario)
+    assert not proxy.requests["Release"]
 
 
 def test_cancellation_during_a_held_step_leaves_it_open(run, server, event):

@@ -2,12 +2,14 @@
 
 import contextvars
 import json
-from contextlib import closing
+import threading
+import time
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
 import pytest
-from harness import ALL, fails_with, until, when_free
+from harness import ALL, TIMEOUT, fails_with, until, when_free
 from step_clients import Async, Blocking, fail
 
 import warifu
@@ -58,8 +60,9 @@ def near(kind, server, proxy):
     """A worker behind the fault proxy."""
     with closing(kind(proxy.url, server.key, timeout=1)) as sdk:
         yield sdk
-        proxy.lose_requests.clear()
-        proxy.lose_responses.clear()
+        proxy.cut = False
+        for faults in proxy.lose_requests, proxy.lose_responses, proxy.rewrite:
+            faults.clear()
 
 
 @pytest.fixture
@@ -74,6 +77,17 @@ def unprotected(body, _):
     if claim.get("onUnavailable") == "ON_UNAVAILABLE_FAIL_CLOSED":
         return 503, b""
     return 200, json.dumps(claim | {"protocolVersion": 1, "decision": "DECISION_UNPROTECTED"}).encode()
+
+
+def answer_saves(proxy, **result):
+    """Gives each save this result, and stores nothing."""
+
+    def answer(body, _):
+        events = [{"consumer": item["consumer"], "eventId": item["eventId"]} for item in json.loads(body)["items"]]
+        results = [result if "error" in result else {"save": event | result} for event in events]
+        return 200, json.dumps({"results": results}).encode()
+
+    proxy.rewrite["Save"] = answer
 
 
 @pytest.mark.parametrize("last", range(3))
@@ -137,6 +151,80 @@ def test_result_of_a_held_step_outlasts_an_outage(near, far, order, proxy, serve
     proxy.lose_requests.clear()
     until(lambda: server.steps(order.event)["charge"] == "FINISHED")
     order.completes(far)
+
+
+@pytest.mark.parametrize("name", EFFECTS)
+def test_late_save_ends_the_doubt_under_hold(near, far, held_event, proxy, server, name):
+    """Renewals fail too, so the async client cancels its handler during the save."""
+    order, done = Checkout(held_event), EFFECTS[: EFFECTS.index(name) + 1]
+    order.during[name] = lambda: setattr(proxy, "cut", True)
+    error = order.fails(near, "UNAVAILABLE", done, lease=1)
+    assert (error.step, warifu.disposition(error).action) == (name, "NACK")
+    until(lambda: server.state(held_event) == "IN_DOUBT")
+    assert not proxy.requests["Release"]
+    proxy.cut = False
+    until(lambda: server.state(held_event) == "RELEASED")
+    order.completes(far)
+
+
+@pytest.mark.parametrize("claim_resent", [False, True])
+def test_grant_is_not_freed_after_a_refused_result(near, held_event, proxy, server, claim_resent):
+    """The refusal comes after the step has given up. A resent claim is also followed by an abandon."""
+    order = Checkout(held_event)
+    proxy.lose_responses["Claim"] = int(claim_resent)
+    proxy.lose_requests["Save"] = ALL
+    order.fails(near, "UNAVAILABLE", ["reserve"], lease=1)
+    answer_saves(proxy, status="STATUS_RESULT_CONFLICT")
+    proxy.lose_requests.clear()
+    near.close()
+    assert not proxy.requests["Release"] + proxy.requests["Reconcile"]
+    until(lambda: server.state(held_event) == "IN_DOUBT")
+
+
+def test_release_follows_a_stale_result(near, order, proxy):
+    proxy.lose_requests["Save"] = ALL
+    order.fails(near, "UNAVAILABLE", ["reserve"], lease=1)
+    answer_saves(proxy, status="STATUS_STALE")
+    proxy.lose_requests.clear()
+    near.close()
+    assert proxy.requests["Release"]
+
+
+def test_result_is_resent_while_the_store_is_full(near, far, held_event, proxy, server):
+    order = Checkout(held_event)
+    answer_saves(proxy, error={"code": "resource_exhausted", "info": {"reason": "REASON_STORE_FULL", "notApplied": True}})
+    order.fails(near, "UNAVAILABLE", ["reserve"], lease=1)
+    assert not proxy.requests["Release"]
+    proxy.rewrite.clear()
+    until(lambda: server.steps(held_event) == {"reserve": "FINISHED"})
+    until(lambda: server.state(held_event) == "RELEASED")
+    order.completes(far)
+
+
+def test_do_does_not_wait_for_a_silent_resend(kind, event, proxy, server):
+    arrived, passing, ended = threading.Event(), threading.Event(), []
+
+    def silent(_, forward):
+        arrived.set()
+        passing.wait(TIMEOUT)
+        return forward()
+
+    async def handler():
+        with fails_with("UNAVAILABLE"):
+            await sdk.step("reserve", lambda: 1)
+        proxy.rewrite["Save"] = silent
+        proxy.lose_requests.clear()
+        assert arrived.wait(TIMEOUT)
+        ended.append(time.monotonic())
+        raise ConnectionError  # no release follows
+
+    proxy.lose_requests["Save"] = ALL
+    with closing(kind(proxy.url, server.key, timeout=2)) as sdk:
+        pytest.raises(ConnectionError, sdk.do, event, handler, lease=2)
+        waited = time.monotonic() - ended[0]
+        passing.set()
+    assert waited < 1
+    assert server.steps(event) == {"reserve": "FINISHED"}
 
 
 def test_unsaved_result_precedes_the_next_claim(near, order, proxy):
@@ -214,6 +302,36 @@ def test_unprotected_run_refuses_a_held_step_and_remembers_the_others(near, orde
     assert until(lambda: proxy.requests["Reconcile"])[0]["items"][0]["evidence"] == "EVIDENCE_MAY_HAVE_RUN"
     proxy.rewrite.clear()
     order.completes(near)
+
+
+@pytest.mark.parametrize("refused", [False, True])
+def test_failed_save_keeps_the_other_remembered_results(near, order, proxy, refused):
+    async def handler():
+        with suppress(warifu.StepError):
+            await near.step("reserve", pytest.fail)
+        proxy.lose_requests.clear()
+        proxy.rewrite.clear()
+        return await near.step("mail", pytest.fail)
+
+    proxy.rewrite["Claim"] = unprotected
+    order.fails(near, "UNAVAILABLE", ["reserve", "mail"], names=["reserve", "mail", "charge"])
+    proxy.rewrite.clear()
+    if refused:
+        answer_saves(proxy, status="STATUS_RESULT_CONFLICT")
+    else:
+        proxy.lose_requests["Save"] = ALL
+    assert near.do(order.event, handler, lease=2).value == {"id": "mail"}
+
+
+def test_remembered_result_is_dropped_once_it_is_saved(near, order, proxy, server):
+    """Otherwise it would outlast the record."""
+    proxy.rewrite["Claim"] = unprotected
+    order.fails(near, "UNAVAILABLE", ["reserve"])
+    proxy.rewrite.clear()
+    order.during["charge"] = lambda: fail(warifu.Retryable())
+    order.fails(near, "RELEASED", ["reserve"])
+    server.cli("claims", "forget", order.event.consumer, order.event.id, "--reason", "a test", "--yes")
+    order.completes(near, ["reserve", *EFFECTS])
 
 
 def test_remembered_result_is_not_used_for_other_content(near, order, proxy):
