@@ -16,7 +16,8 @@ from warifu._result import log
 from warifu._scheduler import Scheduler
 
 # Most urgent first. Few requests at once keep the batches large. Renewals get more, to pass one that hangs.
-_REQUESTS_MAX = {"Extend": 8, "Complete": 4, "Save": 4, "Release": 8, "Reconcile": 2, "GetPolicy": 2, "Claim": 4}
+# A handler saves several times, so small batches cost most there. The second request passes one that hangs.
+_REQUESTS_MAX = {"Extend": 8, "Complete": 4, "Save": 2, "Release": 8, "Reconcile": 2, "GetPolicy": 2, "Claim": 4}
 _BEFORE_CLAIMS = ("Extend", "Complete", "Save", "Release")
 _LOAD_UNIT = 1_000_000  # the load of a lease of one second
 _LOAD_MAX = 1000 * _LOAD_UNIT  # about 3,000 renewals a second, which leaves most of a core to the handlers
