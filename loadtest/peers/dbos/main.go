@@ -82,7 +82,7 @@ func run(ctx context.Context, j *job) (s measure.Sample, err error) {
 	if err := dbos.Launch(app); err != nil {
 		return s, err
 	}
-	defer dbos.Shutdown(app, time.Second)
+	defer dbos.Shutdown(app, time.Second) //nolint:errcheck // the measurement is over
 	before, err := countSteps(ctx, pool)
 	if err != nil {
 		return s, err
