@@ -155,6 +155,25 @@ func TestBadStepResolutionChangesNothing(t *testing.T) {
 	}
 }
 
+// The action would end the lease, and the next delivery would repeat the step that is running.
+func TestStepsOfARunningAttemptCannotBeChanged(t *testing.T) {
+	t.Parallel()
+	in := installWithResolver(t)
+	g := in.mustStart("orders", "e", attemptA)
+	in.reportStep("e", g, &warifuv1.StepReport{Name: "reserve", Status: warifuv1.StepStatus_STEP_STATUS_FINISHED, Result: []byte(reserved)})
+	in.reportStep("e", g, &warifuv1.StepReport{Name: "charge", Status: warifuv1.StepStatus_STEP_STATUS_STARTED, Number: 1})
+	before := in.stepsOf("e")
+	for _, m := range []*warifuv1.ResolveClaimRequest{
+		stepRequest(g, correctStep, "reserve", "1"), stepRequest(g, resolveStep, "charge", "1"), stepRequest(g, retryStep, "charge", ""),
+	} {
+		m.ExpectedState = warifuv1.State_STATE_IN_PROGRESS
+		_, err := in.adminClient("acme").ResolveClaim(t.Context(), m)
+		if err == nil || errorInfo(t, err).GetReason() != warifuv1.Reason_REASON_CONFLICT || in.stepsOf("e") != before {
+			t.Fatalf("%v: error %v, want a conflict and no change", m.GetResolution(), err)
+		}
+	}
+}
+
 func TestBulkCompletionNeedsConfirmationToSkipSteps(t *testing.T) {
 	t.Parallel()
 	in := installWithResolver(t)

@@ -3,7 +3,6 @@ package warifu
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"reflect"
 	"strings"
 	"uuid"
@@ -28,7 +27,8 @@ func (holdOption) applyStep(s *stepSettings) { s.held = true }
 func Hold() StepOption { return holdOption{} }
 
 // Step runs one of a handler's effects, and saves its result as JSON. If the step has finished in an
-// earlier attempt at the event, Step returns the saved result and does not call fn.
+// earlier attempt at the event, Step returns the saved result and does not call fn. Every attempt, including
+// the first, gets the value after a JSON round trip, so unexported fields are zero.
 //
 // ctx must derive from the context of a handler of [Client.Do]. A step is found by its name, of
 // 1-128 bytes, which is stored unencrypted. A handler can use each name once per attempt, and an
@@ -42,7 +42,7 @@ func Hold() StepOption { return holdOption{} }
 // Step's own errors are:
 //
 //   - [ErrInvalid]: there is no grant, or the name is invalid or used. fn has not run.
-//   - [ErrNoResult]: the step has finished, but its result cannot be encoded or decoded, or was not
+//   - [ErrNoResult]: the step has finished, but its result cannot be encoded, does not fit T, or was not
 //     kept. An event's step results share the consumer's result limit.
 //   - The context's cause, or a failed call. If fn has succeeded, Step returns its value too, and the
 //     client goes on resending the result. The error is [Retryable] unless the server has refused the
@@ -58,40 +58,25 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, 
 		return value, invalidStep("context", "that of a handler of Client.Do")
 	}
 	var unencodable error
+	stored := Stored{ContentType: jsonType}
 	earlier, err := run.step(ctx, name, s, func(ctx context.Context) (report progress.Step, err error) {
 		if value, err = fn(ctx); err == nil {
-			report, unencodable = finishedStep(name, value)
+			stored.Body, unencodable = encodeJSON(value)
+			report = finishedWith(name, stored.Body, unencodable)
 		}
 		return report, err
 	})
 	switch {
-	case err != nil:
+	case err != nil || run.grant.Observed:
 		return value, err
-	case unencodable != nil && !run.grant.Observed:
-		return value, noStepResult(name, Stored{Omitted: TooLarge}, unencodable)
-	case earlier == nil || reflect.TypeFor[T]().Size() == 0: // such a type needs no result
+	case unencodable != nil:
+		return value, noStepResult(name, &Stored{Omitted: TooLarge}, unencodable)
+	case reflect.TypeFor[T]().Size() == 0: // such a type needs no result
 		return value, nil
+	case earlier != nil:
+		stored.Body, stored.Omitted = earlier.Result, Omission(earlier.Omitted)
 	}
-	stored := Stored{Body: earlier.Result, ContentType: jsonType, Omitted: Omission(earlier.Omitted)}
-	if unreadable, ok := errors.AsType[*ResultError](stored.decode(&value)); ok {
-		return *new(T), noStepResult(name, stored, unreadable.cause)
-	}
-	return value, nil
-}
-
-// finishedStep returns the report of a step's value. The effect has happened, so it does so even with an error.
-func finishedStep(name string, value any) (progress.Step, error) {
-	report := progress.Step{Name: name, Status: progress.Finished}
-	body, err := encodeJSON(value)
-	if report.Result = body; err != nil || len(body) > resultBytesMax {
-		report = report.WithoutResult()
-	}
-	return report, err
-}
-
-// noStepResult is retryable, because every effect so far is known.
-func noStepResult(name string, stored Stored, cause error) error {
-	return stepRefusal(scopeError[error](&ResultError{Stored: stored, Step: name, cause: cause}, false))
+	return stepValue[T](name, &stored)
 }
 
 func invalidStep(field, limit string) *Error {

@@ -123,7 +123,7 @@ func (r *stepRun) admit(ctx context.Context, name string) (recorded progress.Ste
 	case at >= 0:
 		recorded = r.recorded[at]
 	case len(r.recorded)+r.mu.added >= stepsMax:
-		return recorded, invalidStep("name", "one of at most 100 for an event")
+		return recorded, invalidStep("name", "that of an earlier step, because an event can have at most 100")
 	default:
 		r.mu.added++
 	}

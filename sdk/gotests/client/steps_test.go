@@ -346,6 +346,51 @@ func TestResultThatCannotBeEncodedOrDecodedLeavesItsStepFinished(t *testing.T) {
 	})
 }
 
+// inTwoAttempts runs a step that returns first, and replays it as an R. It prints each value, or "no result".
+func inTwoAttempts[R, T any](c *checkout, first T) (got []string) {
+	event := warifu.Event{Consumer: order.Consumer, ID: fmt.Sprintf("%T %T %#v", first, *new(R), first)}
+	note := func(value any, err error) {
+		if errors.Is(err, warifu.ErrNoResult) {
+			value = "no result"
+		}
+		got = append(got, fmt.Sprint(value))
+	}
+	for attempt := range 2 {
+		_, _ = c.server.Client().Do(c.Context(), event, func(ctx context.Context, _ warifu.Grant) (warifu.Completion, error) {
+			if attempt == 0 {
+				note(warifu.Step(ctx, "a", func(context.Context) (T, error) { return first, nil }))
+			} else {
+				note(warifu.Step(ctx, "a", func(context.Context) (R, error) { return *new(R), errProvider }))
+			}
+			return warifu.Completion{}, warifu.Retryable(errProvider)
+		})
+	}
+	return got
+}
+
+func TestFirstRunOfAStepReturnsWhatItsReplayDoes(t *testing.T) {
+	runCheckout(t, warifutest.Policy{}, func(c *checkout) {
+		type receipt struct {
+			ID     string
+			amount int
+		}
+		const large, none = int64(1<<53 + 1), "no result"
+		for name, tc := range map[string][2][]string{
+			"unexported field": {inTwoAttempts[receipt](c, receipt{"ch", 5}), {"{ch 0}", "{ch 0}"}},
+			"invalid UTF-8":    {inTwoAttempts[string](c, "a\xff"), {"a\uFFFD", "a\uFFFD"}},
+			"struct in an any": {inTwoAttempts[any, any](c, struct{ B, A int }{1, 2}), {"map[A:2 B:1]", "map[A:2 B:1]"}},
+			"exact number":     {inTwoAttempts[int64](c, large), {"9007199254740993", "9007199254740993"}},
+			"rounded number":   {inTwoAttempts[map[string]any](c, map[string]any{"ids": []int64{large}}), {none, none}},
+			"added field":      {inTwoAttempts[struct{ ID, Note string }](c, stepResult{"ch"}), {"{ch}", "{ch }"}},
+			"renamed field":    {inTwoAttempts[struct{ ChargeID string }](c, stepResult{"ch"}), {"{ch}", none}},
+		} {
+			if !slices.Equal(tc[0], tc[1]) {
+				c.Errorf("%s: got %q, want %q", name, tc[0], tc[1])
+			}
+		}
+	})
+}
+
 func TestStepNeedsAHandlerThatIsRunning(t *testing.T) {
 	runCheckout(t, warifutest.Policy{}, func(c *checkout) {
 		if err := c.step(c.Context(), "a"); !errors.Is(err, warifu.ErrInvalid) {

@@ -53,7 +53,7 @@ func (v *verb) rule(rec *claim.Record, now claim.Time) (ruling claim.Ruling, swa
 		return ruling, swap, nil
 	}
 	if v.Step != nil {
-		refusal = v.checkStep(rec)
+		refusal = v.checkStep(rec, now)
 	} else if open := rec.OpenSteps(); v.Kind == claim.ResolveComplete && len(open) > 0 && !v.SkipSteps {
 		refusal = fault.New(warifuv1.Reason_REASON_PRECONDITION, fmt.Sprintf(
 			"step %q of event %q is open, and completing the event would skip its remaining steps; nothing was changed; "+
@@ -71,7 +71,7 @@ func (v *verb) sees(rec *claim.Record, now claim.Time) bool {
 	return unfinished && rec.Fence == v.Fence && rec.Effective(now) == v.State
 }
 
-func (v *verb) checkStep(rec *claim.Record) *fault.Fault {
+func (v *verb) checkStep(rec *claim.Record, now claim.Time) *fault.Fault {
 	var old claim.StepRecord
 	steps, room := claim.DecodeSteps(rec.Steps), int(rec.Policy.ResultBytesMax)
 	for _, s := range steps {
@@ -87,6 +87,8 @@ func (v *verb) checkStep(rec *claim.Record) *fault.Fault {
 	// A plain step saves no start, so one that was interrupted is not in the record.
 	known, mayAdd := old.Name != "", v.finishesStep() && !v.corrects && rec.StepState != claim.StepOpen
 	switch {
+	case (rec.Live(now) || rec.InGrace(now)) && !rec.Failed(): // the release would repeat the step that is running
+		return conflict("cannot change while a worker holds the lease")
 	case !known && !mayAdd:
 		return fault.Invalid("step", "the name of one of the event's steps"+openStepsHint(rec))
 	case !known && len(steps) >= claim.StepsMax:

@@ -128,6 +128,8 @@ func (c *claimActionCommand) checkSteps(rec *warifuv1.ClaimRecord, result *warif
 		return exit.Usagef(`--step needs a JSON result, such as --result '"ch_81"', or --result null for a step without one`)
 	case finished:
 		return exit.With(exit.Conflict, fmt.Errorf("the claim is %s, so its steps cannot change", output.Enum(rec.GetState(), "STATE_")))
+	case rec.GetState() == warifuv1.State_STATE_IN_PROGRESS && !rec.GetFailed() && rec.GetLeaseUntil().AsTime().After(c.sys.Now()):
+		return exit.With(exit.Conflict, fmt.Errorf("a worker holds the lease until %s, so the event's steps cannot change yet", output.Time(rec.GetLeaseUntil())))
 	case step == nil && (result == nil || len(open) > 0):
 		return exit.Usagef("the event has no step %s; open steps: %s", output.Plain(c.step), output.OrDash(strings.Join(open, ", ")))
 	case result == nil && step.GetStatus() == stepFinished:

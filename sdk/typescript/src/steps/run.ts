@@ -118,7 +118,7 @@ export class StepRun implements Steps {
     if (this.#used?.has(name)) throw refusal(`unique within an attempt, but ${JSON.stringify(name)} is used twice`);
     const recorded = this.#recorded?.find((step) => step.name === name);
     if (recorded === undefined) {
-      if ((this.#recorded?.length ?? 0) + this.#added >= stepsMax) throw refusal(`one of at most ${stepsMax} for an event`);
+      if ((this.#recorded?.length ?? 0) + this.#added >= stepsMax) throw refusal(`that of an earlier step, because an event can have at most ${stepsMax}`);
       this.#added++;
     }
     this.#note(name, "KNOWN");

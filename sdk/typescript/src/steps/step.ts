@@ -63,11 +63,13 @@ export async function step<T>(
   grant: Grant | undefined,
   name: string,
   run: (context: StepContext) => T | PromiseLike<T>,
-  { hold, codec }: StepOptions & { readonly codec?: Codec<T> } = {},
+  { hold, codec, ...others }: StepOptions & { readonly codec?: Codec<T> } = {},
 ): Promise<unknown> {
   const steps = stepsOf(grant);
   if (steps === undefined) throw invalid("step", "grant", "the one that a handler of do has received").error();
   if (typeof run !== "function") throw new StepRefusal(invalid("step", "run", "a function").error());
+  const [misspelt] = Object.keys(others); // ignoring "held" would let the step repeat
+  if (misspelt !== undefined) throw new StepRefusal(invalid("step", misspelt, "left out, because the options are hold and codec").error());
   const own: { value?: T; failure?: { readonly error: unknown } } = {};
   const report = await steps.run(name, Boolean(hold), async (context) => {
     const value = throwIfError(await run(context));

@@ -11,7 +11,7 @@ export interface Codec<T> {
   decode(stored: unknown): T;
 }
 
-/** Stands for a bigint, Map or Set in a step's value. Without a `codec`, that step throws NO_RESULT. */
+/** Stands for a bigint, Map, Set or typed array in a step's value. Without a `codec`, that step throws NO_RESULT. */
 export interface NeedsCodec {
   readonly needsCodec: never;
 }
@@ -23,10 +23,9 @@ export interface NeedsCodec {
 export type AsJSON<T> = unknown extends T ? unknown
   : T extends string | number | boolean | null ? T
   : T extends Record<"toJSON", () => infer J> ? AsJSON<J>
-  : T extends bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> ? NeedsCodec
+  : T extends bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | ArrayBufferView ? NeedsCodec
   : T extends readonly unknown[] ? { -readonly [I in keyof T]: AsJSON<T[I]> }
   : T extends (...args: never) => unknown ? null
-  : T extends ArrayBufferView ? Record<string, number>
   : T extends object ? {
     [K in keyof T as T[K] extends (...args: never) => unknown ? never : K]:
       undefined extends T[K] ? AsJSON<Exclude<T[K], undefined>> | undefined : AsJSON<T[K]>;
@@ -42,8 +41,16 @@ export function finishedWith(name: string, value: unknown): StepReport {
 
 function refuseLoss(_: string, value: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`cannot encode ${String(value)} as JSON`);
-  if (value instanceof Map || value instanceof Set) throw new TypeError(`cannot encode a ${typeOf(value)} as JSON`);
+  if (ArrayBuffer.isView(value) || isOpaque(value)) throw new TypeError(`cannot encode a ${typeOf(value)} as JSON`);
   return value;
+}
+
+/** Recognizes an instance whose whole state is hidden from JSON, such as a Map or a Response. */
+function isOpaque(value: unknown): boolean {
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  const plain = prototype === null || Object.getPrototypeOf(prototype) === null; // also for an object of another realm
+  return value instanceof Map || value instanceof Set || (!plain && Object.keys(value).length === 0);
 }
 
 export function valueOf({ result, omitted }: StepReport): unknown {

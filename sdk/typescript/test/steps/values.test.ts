@@ -24,7 +24,7 @@ test.each([
   expect(await twice((grant) => step(grant, "a", () => value))).toStrictEqual([json, json]);
 });
 
-test.each([1n, { cents: NaN }, { items: new Map([[1, 2]]) }, new Set([1])])("%o leaves its step without a result", async (value) => {
+test.each([1n, { cents: NaN }, { items: new Map([[1, 2]]) }, new Set([1]), new Response(), new Uint8Array(1)])("%o leaves its step without a result", async (value) => {
   const run = vi.fn(() => value);
   const missing = { name: "RetryableError", cause: { kind: "NO_RESULT" } };
   expect(await twice((grant) => step(grant, "a", run))).toMatchObject([missing, missing]);
@@ -35,6 +35,13 @@ test("only the first attempt gets a value that is too large", async () => {
   const large = "x".repeat(2 << 20);
   const outcomes = await twice(async (grant) => (await step(grant, "a", () => large)).length);
   expect(outcomes).toMatchObject([large.length, { cause: { kind: "NO_RESULT" } }]);
+});
+
+test("a misspelt option is refused before the step runs", async () => {
+  const run = vi.fn();
+  const refused = { name: "RetryableError", cause: { kind: "INVALID", field: "held" } };
+  expect(await twice((grant) => step(grant, "a", run, { held: true } as object))).toMatchObject([refused, refused]);
+  expect(run).not.toHaveBeenCalled();
 });
 
 test("a codec keeps the type", async () => {
