@@ -6,17 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 )
 
 // Run runs one of PostgreSQL's programs, such as pg_dump, with the given standard input, and
-// returns its standard output.
+// returns its standard output. For an external server, it uses the local installation's program.
 func (s *Server) Run(ctx context.Context, input []byte, program string, args ...string) ([]byte, error) {
+	found := s.programs
 	if s.external != nil {
-		return nil, fmt.Errorf("%s: %w", program, ErrAttached)
+		var err error
+		if found, err = findPrograms(ctx, debianBinDirs, exec.LookPath); err != nil {
+			return nil, err
+		}
 	}
 	var stderr bytes.Buffer
-	cmd := s.account.command(ctx, s.dir, filepath.Join(filepath.Dir(s.programs.postgres), program), args...)
+	cmd := s.account.command(ctx, s.dir, filepath.Join(filepath.Dir(found.postgres), program), args...)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &stderr
 	output, err := cmd.Output()
 	if err != nil {
