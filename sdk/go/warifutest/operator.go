@@ -60,7 +60,7 @@ func (s *Server) ResolveRetry(consumer, id string) {
 }
 
 // ResolveStep says that a step's effect happened, as an operator would. The next attempt gets the
-// result, which is stored as JSON, and runs the remaining steps.
+// result, which is stored as JSON, and runs the remaining steps. Advance the clock past the lease first.
 func (s *Server) ResolveStep(consumer, id, step string, result any) {
 	s.t.Helper()
 	encoded, err := json.Marshal(result)
@@ -71,6 +71,7 @@ func (s *Server) ResolveStep(consumer, id, step string, result any) {
 }
 
 // RetryStep says that an open step had no effect, as an operator would. The next attempt runs it again.
+// Advance the clock past the lease first.
 func (s *Server) RetryStep(consumer, id, step string) {
 	s.t.Helper()
 	s.resolve(consumer, id, &warifuv1.ResolveClaimRequest{Resolution: warifuv1.Resolution_RESOLUTION_RETRY_STEP, Step: step})

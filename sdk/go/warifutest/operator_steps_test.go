@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/warifutest"
@@ -26,6 +27,7 @@ func TestOperatorContinuesAnEventWhoseStepIsInDoubt(t *testing.T) {
 		if _, err := deliver(errors.New("timeout")); !errors.Is(err, warifu.ErrInDoubt) {
 			t.Fatalf("first delivery: %v, want ErrInDoubt", err)
 		}
+		server.Clock.Advance(time.Minute)
 		decide(server)
 		if got, err := deliver(nil); err != nil || got != want {
 			t.Errorf("second delivery = %q, %v, want %q", got, err, want)

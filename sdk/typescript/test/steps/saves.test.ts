@@ -50,10 +50,12 @@ test.each(["at once", "before the release", "before its resend"])("a result that
 
 test("the refusal of an inner step leaves the outer one open", async () => {
   const { server, effects, run, deliver } = checkout();
-  const handler: Handler = (grant) => step(grant, "charge", async () => {
-    effects.push("charge");
-    await run(grant, "");
-  }, { hold: true });
+  const handler: Handler = async (grant) => {
+    await step(grant, "charge", async () => {
+      effects.push("charge");
+      await run(grant, "");
+    }, { hold: true });
+  };
   await deliver(server.client(), { kind: "IN_DOUBT" }, ["charge"], {}, handler);
   await advanceSeconds(300);
   await deliver(server.client(), { decision: "IN_DOUBT" }, ["charge"]);
