@@ -3,6 +3,7 @@ package e2e
 import (
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/warifu/warifu/cmd/warifu/internal/clitest"
 	"github.com/warifu/warifu/cmd/warifu/internal/exit"
@@ -82,5 +83,6 @@ func TestOnlyTheOwnerCanReadWhatAServerWritesInOpenDirectories(t *testing.T) {
 			t.Errorf("run %d: other users can read these files, want none: %+v", run, found)
 		}
 		f.sh("chmod -R go+rX warifu-data/db warifu-data/[A-Z][A-Z]* warifu-data/wal.* backups/backup-*").Want(t, exit.OK, "", "")
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) // a backup is named after its second
 	}
 }
