@@ -100,18 +100,6 @@ func (c *StepChange) Starts() bool {
 	return slices.ContainsFunc(c.Reports, func(r StepReport) bool { return r.Status == StepStarted })
 }
 
-// WithoutResults returns c with each result replaced by the reason why it is missing.
-func (c *StepChange) WithoutResults(reason Omission) *StepChange {
-	bare := *c
-	bare.Reports = slices.Clone(c.Reports)
-	for i := range bare.Reports {
-		if r := &bare.Reports[i]; len(r.Result) > 0 {
-			r.Result, r.Sealed, r.Omitted = nil, nil, reason
-		}
-	}
-	return &bare
-}
-
 // Plan applies the reports to Base.
 func (c *StepChange) Plan() StepPlan {
 	steps, changed := DecodeSteps(c.Base), false

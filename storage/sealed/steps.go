@@ -10,9 +10,8 @@ import (
 	"github.com/warifu/warifu/storage/claim"
 )
 
-// sealSteps returns the items with their step results encrypted. Without a key, a worker's step is stored
-// as finished without its result, for the reason given at sealAll. Nothing has run yet for a lookup or an
-// operator, so their items fail instead. failed is nil if none does.
+// sealSteps returns the items with their step results encrypted. Without a key, an item fails and is resent,
+// because the rest of its event needs the result. failed is nil if none does.
 func sealSteps[I any](ctx context.Context, s *Store, items []I, method *batchMethod[I]) (_ []I, failed []storage.Found) {
 	if s.plain || method.steps == nil {
 		return items, nil
@@ -24,18 +23,12 @@ func sealSteps[I any](ctx context.Context, s *Store, items []I, method *batchMet
 			continue
 		}
 		stored, err := s.sealChange(ctx, key, change)
-		switch {
-		case err == nil:
-		case change.Source != claim.ByWorker:
+		if err != nil {
 			if s.count.unavailable.Add(1); failed == nil {
 				failed = make([]storage.Found, len(items))
 			}
 			failed[i].Err = err
 			continue
-		default:
-			s.omissions.report(ctx, causeNotStored, key, err)
-			s.count.unkept.Add(1)
-			stored = change.WithoutResults(claim.Unreadable)
 		}
 		if !copied {
 			items, copied = slices.Clone(items), true

@@ -2,6 +2,7 @@ package sealed
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -85,12 +86,15 @@ func TestShreddedStepStaysFinished(t *testing.T) {
 	b.wantStep(b.Store, plain, claim.Shredded)
 }
 
-func TestWithoutAKeyOnlyAWorkersStepIsStored(t *testing.T) {
+func TestStepIsRefusedWithoutAKeyAndKeptWhenResent(t *testing.T) {
 	t.Parallel()
 	b, k, other := newFixture(t), key(1, "own", "e"), key(1, "own", "other")
 	b.kms.setFailure(errKMS, false)
-	rec := b.claimAndFinishStep(b.Store, k)
-	b.wantStep(b.Store, k, claim.Unreadable)
+	rec := b.onlyRecord(b.InsertOrGet(t.Context(), []claim.Request{request(k, 1)}))
+	save := []claim.Transition{{Kind: claim.SaveSteps, Key: k, Attempt: rec.AttemptID, Fence: rec.Fence, Steps: b.stepChange(claim.ByWorker, nil, "charge")}}
+	if found, err := b.Transition(t.Context(), save); err != nil || !errors.Is(found[0].Err, storage.ErrUnavailable) || len(b.get(b.Store, k).Record.Steps) > 0 {
+		t.Fatalf("Transition = %+v, %v; want ErrUnavailable and no step", found, err)
+	}
 
 	correction := claim.NewSwap(claim.ResolveRetry, &rec, nil)
 	correction.Steps = b.stepChange(claim.ByOperator, rec.Steps, "charge")
@@ -99,4 +103,9 @@ func TestWithoutAKeyOnlyAWorkersStepIsStored(t *testing.T) {
 	if err != nil || found[0].Err == nil || !found[1].Applied {
 		t.Errorf("Replace = %+v, %v; want only the correction to fail", found, err)
 	}
+
+	b.kms.setFailure(nil, false)
+	b.clock.Advance(time.Minute)
+	b.onlyRecord(b.Transition(t.Context(), save))
+	b.wantStep(b.Store, k, claim.NotOmitted)
 }
