@@ -51,3 +51,12 @@ func TestGroupRunsOnceTheLastMemberJoinsLeavesOrIsLate(t *testing.T) {
 		})
 	}
 }
+
+// A call that has left may be waiting for a lock, which must not hold up the others.
+func TestMemberThatHasLeftAddsNoOther(t *testing.T) {
+	m := New(time.Second)
+	m.Leave()
+	if m.Add() != nil {
+		t.Error("Add returned a member after Leave, want nil")
+	}
+}
