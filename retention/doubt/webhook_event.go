@@ -52,18 +52,9 @@ func newEvent(r *claim.Record, tenant string, eventIDs bool) *Event {
 	if eventIDs {
 		d := r.Description()
 		e.Data.EventID, e.Data.Operation, e.Data.Reference = r.Key.EventID, d.Operation, d.Reference
-		e.Data.OpenSteps, e.Data.FinishedSteps = r.OpenSteps(), finishedSteps(r)
+		e.Data.OpenSteps, e.Data.FinishedSteps = r.OpenSteps(), r.StepNames(claim.StepFinished)
 	}
 	return e
-}
-
-func finishedSteps(r *claim.Record) (names []string) {
-	for _, s := range claim.DecodeSteps(r.Steps) {
-		if s.Status == claim.StepFinished {
-			names = append(names, s.Name)
-		}
-	}
-	return names
 }
 
 func (e *Event) encode() []byte {

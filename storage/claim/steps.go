@@ -197,12 +197,17 @@ func (r *Record) applySteps(p StepPlan) {
 }
 
 // OpenSteps returns the names of the steps that keep an unfinished event held.
-func (r *Record) OpenSteps() (names []string) {
+func (r *Record) OpenSteps() []string {
 	if r.StepState != StepOpen {
 		return nil
 	}
+	return r.StepNames(StepStarted)
+}
+
+// StepNames returns the names of the steps with a status.
+func (r *Record) StepNames(status StepStatus) (names []string) {
 	for _, s := range DecodeSteps(r.Steps) {
-		if s.Status == StepStarted {
+		if s.Status == status {
 			names = append(names, s.Name)
 		}
 	}

@@ -135,10 +135,8 @@ func omitBody(rec *claim.Record) {
 		return
 	}
 	rec.StepResults = nil
-	for _, step := range claim.DecodeSteps(rec.Steps) {
-		if step.Status == claim.StepFinished {
-			rec.StepResults = claim.StepResult{Name: step.Name, Omitted: claim.BatchBudget}.Append(rec.StepResults)
-		}
+	for _, name := range rec.StepNames(claim.StepFinished) {
+		rec.StepResults = claim.StepResult{Name: name, Omitted: claim.BatchBudget}.Append(rec.StepResults)
 	}
 }
 

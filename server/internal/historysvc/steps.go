@@ -41,11 +41,9 @@ func (e *event) stepsSentence() string {
 
 // stepsSubject returns the start of a sentence, such as `Step "charge" is`, or "" if no step has the status.
 func stepsSubject(r *claim.Record, status claim.StepStatus, singular, plural string) string {
-	var names []string
-	for _, s := range claim.DecodeSteps(r.Steps) {
-		if s.Status == status {
-			names = append(names, strconv.Quote(s.Name))
-		}
+	names := r.StepNames(status)
+	for i, name := range names {
+		names[i] = strconv.Quote(name)
 	}
 	switch n := len(names); {
 	case n == 0:
