@@ -5,6 +5,7 @@ import subprocess
 import sys
 from urllib.parse import urlsplit
 
+import pytest
 from harness import ENV, TIMEOUT, TCPProxy
 
 PRELUDE = """
@@ -80,6 +81,54 @@ print(deliver(0, handler, lease=4).value, sorted(Slow.seen))
 """
     proxy.lose_requests["Extend"] = 1
     assert run(program, server, held_event, proxy.url) == "False ['application', 'urllib3', 'warifu']"
+
+
+@pytest.mark.parametrize("level", ["ERROR", "DEBUG"], ids=["wake-ups", "log records"])
+def test_background_threads_leave_the_reference_count_of_the_event_loop_alone(server, event, level):
+    """libev changes it without the interpreter lock. One lost update later raises LoopExit in the application."""
+    program = f"""
+import logging
+logging.basicConfig(handlers=[logging.NullHandler()], level=logging.{level})
+loop = gevent.get_hub().loop
+def change_while_blocked(*_):
+    before = loop.activecnt
+    ctypes.CDLL(None).sleep(2)
+    return loop.activecnt - before
+job = gevent.spawn(deliver, 0, change_while_blocked, lease=4)
+gevent.sleep(0)
+print(change_while_blocked(), job.get().value, gevent.wait(timeout=30))
+"""
+    assert run(program, server, event) == "0 0 True"
+
+
+def test_exception_from_a_signal_handler_loses_no_wake_up(server, event):
+    program = """
+signals, woken = [KeyboardInterrupt], gevent.event.Event()
+def wake():
+    if signals:
+        raise signals.pop()
+    woken.set()
+gevent.get_hub().exception_stream = None
+warifu._gevent._own_mailbox().post(wake)
+try:
+    woken.wait(30)
+except KeyboardInterrupt:
+    print(woken.wait(30))
+"""
+    assert run(program, server, event) == "True"
+
+
+def test_forked_child_is_woken_by_its_own_threads(server, event):
+    """gunicorn forks its workers after it has loaded the application."""
+    program = """
+deliver(0, lambda _: 0)
+time.sleep(3)  # the idle threads end
+if child := os.fork():
+    os.waitpid(child, 0)
+with gevent.Timeout(30):
+    print(deliver(1, lambda _: "ran").replayed)
+"""
+    assert run(program, server, event).split() == ["False", "True"]
 
 
 def test_greenlet_that_is_suspended_inside_a_lock_stalls_no_other(server, event):

@@ -8,12 +8,12 @@ import _thread
 import logging
 import sys
 import time
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import cast
 
-# By each native thread's ID, the function that spawns a greenlet on the application's thread.
-_spawners: dict[int, Callable[..., object]] = {}
+_application_mailboxes: dict[int, _Mailbox] = {}  # by each native thread's ID
 
 
 def patched() -> bool:
@@ -43,20 +43,55 @@ class Lock:
         self._lock.release()
 
 
+class _Mailbox:
+    """Runs other threads' callbacks in the hub of the thread that has created it.
+
+    gevent's `run_callback_threadsafe` changes the loop's reference count, which libev changes without the interpreter lock.
+    After a lost update, the loop ends although greenlets are waiting. An async watcher's `send` leaves the count alone.
+    """
+
+    def __init__(self) -> None:
+        self._callbacks: deque[Callable[[], object]] = deque()
+        loop = sys.modules["gevent"].get_hub().loop
+        self._watcher = loop.async_(ref=False)
+        self._watcher.start(loop.run_callback, self._deliver)  # indirect, because libuv's loop stops a watcher that raises
+
+    def post(self, callback: Callable[[], object]) -> None:
+        """The callback must not block. It runs again if a signal handler's exception interrupts it."""
+        self._callbacks.append(callback)
+        self._watcher.send()
+
+    def _deliver(self) -> None:
+        try:
+            while self._callbacks:
+                self._callbacks[0]()
+                self._callbacks.popleft()
+        finally:
+            if self._callbacks:
+                self._watcher.send()
+
+
+def _own_mailbox() -> _Mailbox:
+    hub = sys.modules["gevent"].get_hub()
+    if not hasattr(hub, "warifu_mailbox"):  # an attribute, so that it ends with the hub
+        hub.warifu_mailbox = _Mailbox()
+    return cast(_Mailbox, hub.warifu_mailbox)
+
+
 def start_thread(target: Callable[[], None]) -> None:
     gevent = sys.modules["gevent"]
-    if not (spawn := _spawners.get(thread_id())):
-        spawn = partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
+    if not (mailbox := _application_mailboxes.get(thread_id())):
+        mailbox = _own_mailbox()
         for name, logger in list(logging.root.manager.loggerDict.items()):
             if name.partition(".")[0] in ("warifu", "urllib3") and isinstance(logger, logging.Logger):
                 logger.addFilter(_log_in_greenlet)
 
     def run() -> None:
-        hub, _spawners[thread_id()] = gevent.get_hub(), spawn
+        hub, _application_mailboxes[thread_id()] = gevent.get_hub(), mailbox
         try:
             target()
         finally:
-            del _spawners[thread_id()]
+            del _application_mailboxes[thread_id()]
             hub.destroy(destroy_loop=True)  # or its file descriptors would outlive the thread
 
     original("_thread", "start_new_thread", _thread.start_new_thread)(run, ())
@@ -64,13 +99,12 @@ def start_thread(target: Callable[[], None]) -> None:
 
 def _log_in_greenlet(record: logging.LogRecord) -> bool:
     """Hands a native thread's record to the application's thread, because each log handler has a lock."""
-    if spawn := _spawners.get(thread_id()):
-        spawn(lambda: logging.getLogger(record.name).handle(record))
-    return not spawn
+    if mailbox := _application_mailboxes.get(thread_id()):
+        mailbox.post(partial(sys.modules["gevent"].spawn, lambda: logging.getLogger(record.name).handle(record)))
+    return not mailbox
 
 
 def wait(subscribe: Callable[[Callable[[], object]], None], timeout: float) -> None:
-    gevent = sys.modules["gevent"]
-    called, loop = gevent.event.Event(), gevent.get_hub().loop
-    subscribe(lambda: loop.run_callback_threadsafe(called.set))
+    called = sys.modules["gevent"].event.Event()
+    subscribe(partial(_own_mailbox().post, called.set))
     called.wait(timeout)
