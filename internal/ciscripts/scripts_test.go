@@ -110,6 +110,19 @@ func TestStepsEndWithTheLastOutputOfOtherFailures(t *testing.T) {
 	}
 }
 
+// pytest prints a whole assertion after the name of its test.
+func TestStepsEndWithTheNameAndTheErrorOfAFailedPythonTest(t *testing.T) {
+	t.Parallel()
+	const name, reason = "FAILED tests/test_orders.py::test_burst", "LoopExit: This operation would block forever"
+	out := runFailingStep(t, name+" - assert (1, 2)\n"+strings.Repeat("  a frame\n", 100)+reason+"\n")
+	end := out[strings.LastIndex(out, "\nFAILED  outer"):]
+	for _, want := range []string{name, reason} {
+		if !strings.Contains(end, "outer| inner| "+want) {
+			t.Errorf("after the summary, the output lacks %q:\n%s", want, end)
+		}
+	}
+}
+
 // runFailingStep returns what two nested scripts print when the inner step prints output and fails.
 func runFailingStep(t *testing.T, output string) string {
 	t.Helper()
