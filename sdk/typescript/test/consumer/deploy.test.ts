@@ -1,5 +1,6 @@
+import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { beforeEach, describe, expect, test, vi } from "vitest";
+import { beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ConfigError, permanent, withService } from "../../src/consumer.js";
 import { decodeCompletion, encodeCompletion } from "../../src/consumer/carried-completion.js";
 import type { Completion } from "../../src/index.js";
@@ -68,11 +69,13 @@ describe("a restart during an outage", () => {
     const env = setupConsumer();
     env.server.consumer("orders", { hold });
     env.broker.headerRoom = headerRoom;
+    // WebCrypto would hash an omitted body on another thread, which the fake clock does not wait for.
+    const digest = vi.spyOn(crypto.subtle, "digest");
+    digest.mockImplementation((_, body) => Promise.resolve(new Uint8Array(hash("sha256", body as Uint8Array, "buffer")).buffer));
+    onTestFinished(() => digest.mockRestore());
     env.start({ handler: await stopInOutage(env, done, ["a", "b", "a"]) });
-    await vi.waitFor(async () => {
-      await advanceSeconds(1); // the hash of an omitted body is computed off the fake clock
-      expect(env.broker.counts.acked + env.broker.counts.released).toBe(env.broker.counts.delivered);
-    });
+    await advanceSeconds(20);
+    expect(env.broker.counts.acked + env.broker.counts.released).toBe(env.broker.counts.delivered);
     env.expectEffects(["a", "b"]);
     const { stored } = await resolveSoon(env.client.lookup("orders", "a"));
     expect({ ...stored, body: text(stored?.body) }).toMatchObject(want);
