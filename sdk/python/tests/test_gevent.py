@@ -122,7 +122,8 @@ def test_forked_child_is_woken_by_its_own_threads(server, event):
     """gunicorn forks its workers after it has loaded the application."""
     program = """
 deliver(0, lambda _: 0)
-time.sleep(3)  # the idle threads end
+while len(os.listdir("/proc/self/task")) > 1:  # Python warns about a fork with threads
+    time.sleep(0.1)
 if child := os.fork():
     os.waitpid(child, 0)
 with gevent.Timeout(30):
