@@ -67,4 +67,10 @@ func TestClaimsCommandsShowAndResolveSteps(t *testing.T) {
 	f.warifu(append(file, "reject")...).Want(t, exit.Usage, "", "--skip-steps")
 	f.warifu(append(file, "reject", "--skip-steps", "--dry-run")...).Want(t, exit.OK, "", "remaining steps will never run")
 	f.warifu(append(file, "retry")...).Want(t, exit.OK, "", "retry step charge of filed")
+
+	// A dry run sends nothing, so the command itself must see the lease.
+	if _, err := api.Claim(t.Context(), &warifuv1.ClaimRequest{Consumer: "shop", EventId: "running", AttemptId: uuid.New().String()}); err != nil {
+		t.Fatal(err)
+	}
+	f.warifu("claims", "resolve", "shop", "running", "--step", "charge", "--result", "81", "--reason", "r", "--dry-run").Want(t, exit.Conflict, "", "holds the lease")
 }

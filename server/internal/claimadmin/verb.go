@@ -88,7 +88,7 @@ func (v *verb) checkStep(rec *claim.Record, now claim.Time) *fault.Fault {
 	known, mayAdd := old.Name != "", v.finishesStep() && !v.corrects && rec.StepState != claim.StepOpen
 	switch {
 	case (rec.Live(now) || rec.InGrace(now)) && !rec.Failed(): // the release would repeat the step that is running
-		return conflict("cannot change while a worker holds the lease")
+		return conflict("cannot change while a worker holds the lease, so try again after its attempt has ended")
 	case !known && !mayAdd:
 		return fault.Invalid("step", "the name of one of the event's steps"+openStepsHint(rec))
 	case !known && len(steps) >= claim.StepsMax:
