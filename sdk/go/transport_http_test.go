@@ -60,22 +60,26 @@ func TestHTTPRequestsReuseConnectionsAndSetTheirHeaders(t *testing.T) {
 	)
 	server := serveOverHTTP(t, &fakeServer{}, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != warifuv1connect.ClaimServiceGetPolicyProcedure { // policy fetches run in the background
-				if _, known := conns.LoadOrStore(r.RemoteAddr, true); !known {
-					opened.Add(1)
-				}
+			if _, known := conns.LoadOrStore(r.RemoteAddr, true); !known {
+				opened.Add(1)
+			}
+			if r.URL.Path != warifuv1connect.ClaimServiceGetPolicyProcedure {
 				headers <- r.Header.Clone()
 			}
 			next.ServeHTTP(w, r)
 		})
 	})
 	c := newHTTPTestClient(t, server.URL)
+	// Otherwise the first claim fetches the policy in the background, and the calls are not sequential.
+	if _, err := c.Policy(t.Context(), event("").Consumer); err != nil {
+		t.Fatal(err)
+	}
 	for i := range 20 {
 		if _, err := c.Claim(t.Context(), event(fmt.Sprint(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := opened.Load(); got > 2 { // claims may also reuse the policy fetch's connection
+	if got := opened.Load(); got > 2 { // net/http drops a connection if its writer stalls for 50 ms
 		t.Errorf("%d connections for sequential calls, want at most 2", got)
 	}
 	h := <-headers
