@@ -172,7 +172,7 @@ func TestStepsShareTheRoundTripOfCompletions(t *testing.T) {
 	}
 }
 
-// The other transaction locks the keys in their order, as every single statement does.
+// Otherwise it could deadlock with a single statement, which locks its keys in their order.
 func TestStepThatWaitsForALockHoldsNoOther(t *testing.T) {
 	t.Parallel()
 	url := cleanSchema(t)
@@ -186,9 +186,11 @@ func TestStepThatWaitsForALockHoldsNoOther(t *testing.T) {
 			t.Errorf("got %+v, %v; want both applied", found, err)
 		}
 	})
-	newSQLSession(t, url).awaitBlockedBy(holder)
-	// The holder looks for a deadlock first, and so would be its victim.
-	holder.run("SET LOCAL deadlock_timeout = '500ms'", "SELECT FROM claim_records WHERE key = "+eventKey("e1")+" FOR UPDATE", "COMMIT")
+	other := newSQLSession(t, url)
+	other.awaitBlockedBy(holder)
+	// It gives up before the store would.
+	other.run(fmt.Sprintf("SET lock_timeout = %d", testTimeout.Milliseconds()/2), "SELECT FROM claim_records WHERE key = "+eventKey("e1")+" FOR UPDATE")
+	holder.run("COMMIT")
 	running.Wait()
 }
 
