@@ -3,7 +3,6 @@
 import contextvars
 import json
 import threading
-import time
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -13,6 +12,7 @@ from harness import ALL, TIMEOUT, fails_with, until, when_free
 from step_clients import Async, Blocking, fail
 
 import warifu
+from warifu._flow import deadline
 
 EFFECTS = ["reserve", "charge", "mail"]
 
@@ -202,7 +202,7 @@ def test_result_is_resent_while_the_store_is_full(near, far, held_event, proxy, 
 
 
 def test_do_does_not_wait_for_a_silent_resend(kind, event, proxy, server):
-    arrived, passing, ended = threading.Event(), threading.Event(), []
+    arrived, passing = threading.Event(), threading.Event()
 
     def silent(_, forward):
         arrived.set()
@@ -210,20 +210,19 @@ def test_do_does_not_wait_for_a_silent_resend(kind, event, proxy, server):
         return forward()
 
     async def handler():
-        with fails_with("UNAVAILABLE"):
+        with deadline.set(0), fails_with("UNAVAILABLE"):  # the step leaves its save to the background at once
             await sdk.step("reserve", lambda: 1)
         proxy.rewrite["Save"] = silent
         proxy.lose_requests.clear()
         assert arrived.wait(TIMEOUT)
-        ended.append(time.monotonic())
         raise ConnectionError  # no release follows
 
     proxy.lose_requests["Save"] = ALL
-    with closing(kind(proxy.url, server.key, timeout=2)) as sdk:
-        pytest.raises(ConnectionError, sdk.do, event, handler, lease=2)
-        waited = time.monotonic() - ended[0]
+    with closing(kind(proxy.url, server.key, timeout=2 * TIMEOUT)) as sdk:  # the proxy gives up first
+        pytest.raises(ConnectionError, sdk.do, event, handler)
+        saved = server.steps(event)
         passing.set()
-    assert waited < 1
+    assert saved == {}
     assert server.steps(event) == {"reserve": "FINISHED"}
 
 
