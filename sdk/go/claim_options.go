@@ -22,6 +22,8 @@ type claimSettings struct {
 	failClosed  bool // asks the server to fail closed regardless of the consumer's policy
 	alreadyRan  bool // the event has run or may have, so the claim must not fail open
 
+	renewTogether bool // the grant is one of a batch
+
 	gate *progress.Claim // set only by the consumer loop, which then reports a failure itself
 
 	recovery     *recovery

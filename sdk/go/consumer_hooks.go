@@ -2,8 +2,10 @@ package warifu
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go/internal/bulk"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/hooks"
@@ -27,6 +29,19 @@ func (clientHooks) ObserveHints(unusable error, alternatives ...Event) ClaimOpti
 //nolint:revive // the client comes before the context, as a receiver would
 func (clientHooks) DoGated(c *Client, ctx context.Context, e *Event, handler Handler, opts []ClaimOption, gate *progress.Claim) (Result, error) {
 	return c.doGated(ctx, e, handler, opts, gate)
+}
+
+// NewItem returns an item whose reports go to r.
+func (clientHooks) NewItem(index int, e *Event, g *Grant, r *bulk.Report[Completion]) Item {
+	return Item{Index: index, Event: *e, Grant: *g, report: r}
+}
+
+// BatchOptions returns the options for the claims of a batch, and the test for an error that splits it.
+func (clientHooks) BatchOptions(opts []ClaimOption) (_ []ClaimOption, splits func(error) bool, _ error) {
+	if err := checkBatchOptions(opts); err != nil {
+		return nil, nil, err
+	}
+	return append(slices.Clip(opts), renewTogether{}), splitsBatch(opts), nil
 }
 
 // Save reports a failure under a gated grant. It returns an error if the server has not answered, and then

@@ -37,6 +37,7 @@ type leaseRenewer struct {
 	lease  time.Duration
 	limit  time.Time // from WithRenewUntil, or zero
 	margin time.Duration
+	jitter float64
 	// startedAt is when the client received the grant.
 	startedAt time.Time
 
@@ -64,11 +65,14 @@ func (c *Client) startRenewal(ctx context.Context, g *Grant, s *claimSettings) *
 		r = &leaseRenewer{}
 	}
 	r.client, r.grant, r.lease, r.limit = c, *g, s.lease, s.renewUntil
+	if !s.renewTogether {
+		r.jitter = renewJitter
+	}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
 	r.startedAt = time.Now()
 	left := g.LeaseUntil.Sub(r.startedAt)
 	r.margin = min(left/marginDivisor, marginMax)
-	first := min(nextRenewal(left), left-r.margin)
+	first := min(nextRenewal(left, r.jitter), left-r.margin)
 	r.mu.Lock()
 	r.mu.until = g.LeaseUntil
 	if r.mu.timer == nil {
@@ -198,7 +202,7 @@ func (r *leaseRenewer) rearm() (renewCtx context.Context, expired bool) {
 // it. After any other error it continues on the usual schedule.
 func (r *leaseRenewer) renew(ctx context.Context) {
 	g, renewedAt := r.grant, r.startedAt
-	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil))) == nil {
+	for again := true; again; again = backoff.Sleep(ctx, nextRenewal(time.Until(g.LeaseUntil), r.jitter)) == nil {
 		lease := r.lease
 		if !r.limit.IsZero() {
 			if r.limit.Sub(g.LeaseUntil) < leaseMin {
@@ -226,7 +230,7 @@ func (r *leaseRenewer) renew(ctx context.Context) {
 	}
 }
 
-func nextRenewal(left time.Duration) time.Duration {
+func nextRenewal(left time.Duration, jitter float64) time.Duration {
 	interval := float64(left) / renewDivisor
-	return max(renewIntervalMin, time.Duration(interval*(1+renewJitter*(2*rand.Float64()-1))))
+	return max(renewIntervalMin, time.Duration(interval*(1+jitter*(2*rand.Float64()-1))))
 }

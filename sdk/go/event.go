@@ -26,6 +26,9 @@ type Event struct {
 	// declares a window ignore it, and it does not change which times are TooOld. Webhook presets
 	// and package consumer set it.
 	RedeliveryWindow time.Duration
+	// OrderKey is optional, and only batch calls read it. Events of a batch that have the same key
+	// take effect in their order. See [ErrBlocked].
+	OrderKey string
 	// Description is optional, and is shown to operators.
 	Description Description
 }

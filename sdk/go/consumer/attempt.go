@@ -8,6 +8,7 @@ import (
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/bulk"
 	"github.com/warifu/warifu/sdk/go/internal/delivery"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 )
@@ -17,7 +18,7 @@ const (
 	// message's fault, so the first isolation is brief.
 	briefIsolation = 5 * time.Second
 	fullIsolation  = 30 * time.Second
-	// A worker counts as recently started until it has run freshRuns × Config.Concurrency handlers, or
+	// A worker counts as recently started until it has run freshRuns times as many events as it works on at once, or
 	// received freshDeliveries messages.
 	freshRuns       = 4
 	freshDeliveries = 10_000
@@ -32,8 +33,10 @@ type attempt struct {
 	invocation *invocation // set instead of job when a Batch makes the call
 	message    Message     // a copy, because an abandoned handler may still read it
 	result     Attempt
-	ranBefore  bool // the handler has run earlier in this delivery
+	startedAt  time.Time // when it had its slot
+	ranBefore  bool      // the handler has run earlier in this delivery
 	claim      delivery.Effect
+	member     *bulk.Member[task] // nil unless the attempt is one of a batch
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
 	mu    sync.Mutex
@@ -63,17 +66,13 @@ func attemptOf(m *Message) *attempt {
 func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.Input) {
 	startTick := j.beginTrail()
 	in.Kind = delivery.Interrupted
-	if !j.acquireHandler() {
-		return
-	}
-	in.At = time.Now()
 	a := &attempt{job: j, message: j.Message, claim: effect, ranBefore: j.state.Ran}
 	a.message.attempt = a
 	e := j.event()
-	if !a.handle(ctx, &e) {
+	if !a.perform(ctx, &e) {
 		return
 	}
-	j.records = a.records
+	in.At, j.records = a.startedAt, a.records
 	result := &a.result
 	if a.gated && !result.Failed && j.unreported != nil { // the lease was lost, or a wrapping handler has dropped the error
 		j.sendReport(ctx)
@@ -148,6 +147,19 @@ func (j *job) setCause(in *delivery.Input, err error) {
 	}
 }
 
+// perform sets the attempt's result. It returns false if the job must give up first.
+func (a *attempt) perform(ctx context.Context, e *warifu.Event) bool {
+	switch j := a.job; {
+	case j.ahead != nil:
+		a.result, a.startedAt, j.ahead = *j.ahead, time.Now(), nil
+		return true
+	case j.sharesBatch(a.claim):
+		return a.handleInBatch(ctx, e)
+	default:
+		return j.acquireHandler() && a.handle(ctx, e)
+	}
+}
+
 func (j *job) acquireHandler() bool {
 	select {
 	case j.handlers <- struct{}{}: // the full select would also lock two channels that all jobs share
@@ -167,6 +179,7 @@ func (j *job) acquireHandler() bool {
 func (a *attempt) handle(ctx context.Context, e *warifu.Event) (called bool) {
 	j := a.job
 	defer func() { <-j.handlers }()
+	a.startedAt = time.Now()
 	var settling time.Duration
 	switch a.claim.Isolation {
 	case delivery.Shared:

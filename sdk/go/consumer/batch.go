@@ -61,7 +61,7 @@ type Batch struct {
 // Errors for messages whose handler [Batch.Process] did not start.
 var (
 	ErrNoTime  = errors.New("too little time is left to start the handler; use a longer function timeout or smaller batches")
-	ErrBlocked = errors.New("an earlier message with the same order key failed")
+	ErrBlocked = warifu.ErrBlocked
 )
 
 var errUnfinished = fmt.Errorf("%w, or its completion was not confirmed in time", ErrHandlerTimeout)
@@ -70,7 +70,7 @@ var errUnfinished = fmt.Errorf("%w, or its completion was not confirmed in time"
 func NewBatch(cfg BatchConfig) (*Batch, error) {
 	b := &Batch{window: cfg.RedeliveryWindow, minHandlerTime: cmp.Or(cfg.MinHandlerTime, 500*time.Millisecond), awaitHung: cfg.AwaitHungHandlers, cfg: Config{
 		Name: cfg.Name, ID: cfg.ID, Handler: cfg.Handler, Digests: cfg.Digests, Time: cfg.Time, Skip: cfg.Skip,
-		OrderKey: cfg.OrderKey, Concurrency: cfg.Concurrency, Logger: cfg.Logger, HideEventIDs: cfg.HideEventIDs,
+		OrderKey: cfg.OrderKey, Concurrency: cmp.Or(cfg.Concurrency, concurrencyDefault), Logger: cfg.Logger, HideEventIDs: cfg.HideEventIDs,
 		UnorderedAcrossWorkers: cfg.UnorderedAcrossWorkers,
 	}}
 	b.cfg.setDefaults()

@@ -24,7 +24,7 @@ type Config struct {
 	Name   string
 	Broker Broker
 	ID     IDSource
-	// Handler is usually the result of [Service] or [Inbox].
+	// Handler is usually the result of [Service], [Inbox], [ServiceBatch] or [InboxBatch].
 	Handler Handler
 
 	// Digests fingerprints the content, to detect a reused ID. Default: the SHA-256
@@ -48,8 +48,13 @@ type Config struct {
 	UnorderedAcrossWorkers bool
 
 	// Concurrency bounds running handlers. Up to 4,096 more messages can wait for a retry,
-	// unless Concurrency is 1. Default: 16.
+	// unless Concurrency is 1. Default: 16, or 2 with batches.
 	Concurrency int
+	// BatchSize is the most messages that one call of a [ServiceBatch] or [InboxBatch] handler gets, up to
+	// 10,000. The worker fetches up to Concurrency times as many. Default: 500.
+	BatchSize int
+	// BatchWait is how long a message waits for its batch to fill. Default: 100 ms.
+	BatchWait time.Duration
 	// RetryPeriod is how long a message may keep failing before it is dead-lettered. The consumer's
 	// redelivery window limits it. Default: one hour, unless MaxAttempts is set.
 	// Then only MaxAttempts limits the retries. Without a period, the loop retries in place and
@@ -110,7 +115,11 @@ type Config struct {
 }
 
 const (
+	concurrencyDefault = 16
 	concurrencyMax     = 10_000
+	batchSizeMax       = 10_000
+	// inFlightMax leaves room below RabbitMQ's largest prefetch count, for the messages that wait.
+	inFlightMax        = 20_000
 	retryPeriodDefault = time.Hour
 	// parkDelayMax stays below RabbitMQ's 30-minute consumer timeout, because the
 	// loop holds a parked message until it is due.
@@ -118,7 +127,13 @@ const (
 )
 
 func (c *Config) setDefaults() {
-	c.Concurrency = cmp.Or(c.Concurrency, 16)
+	if kind := batchingOf(c.Handler); kind == serviceBatches || kind == inboxBatches {
+		c.BatchSize = cmp.Or(c.BatchSize, 500)
+	}
+	if c.BatchSize != 0 {
+		c.Concurrency, c.BatchWait = cmp.Or(c.Concurrency, 2), cmp.Or(c.BatchWait, 100*time.Millisecond)
+	}
+	c.Concurrency = cmp.Or(c.Concurrency, concurrencyDefault)
 	if c.MaxAttempts == 0 {
 		c.RetryPeriod = cmp.Or(c.RetryPeriod, retryPeriodDefault)
 	}
@@ -134,6 +149,9 @@ func (c *Config) setDefaults() {
 	c.ID, c.Digests = readLegacyBody(c.ID), readLegacyBody(c.Digests)
 }
 
+// inFlight is the number of messages that the worker works on at once.
+func (c *Config) inFlight() int { return c.Concurrency * max(1, c.BatchSize) }
+
 func (c *Config) validate(needsBroker bool) error {
 	var errs []error
 	require := func(ok bool, format string, args ...any) {
@@ -147,6 +165,17 @@ func (c *Config) validate(needsBroker bool) error {
 	require(c.Handler != nil, "Handler is required: use Service or Inbox")
 	require(c.SingleActive == nil || !c.UnorderedAcrossWorkers, "set only one of SingleActive and UnorderedAcrossWorkers")
 	require(c.Concurrency >= 1 && c.Concurrency <= concurrencyMax, "Concurrency must be 1-%d", concurrencyMax)
+	if kind := batchingOf(c.Handler); needsBroker && (c.BatchSize != 0 || c.BatchWait != 0) {
+		require(kind != noBatches, "BatchSize and BatchWait need a batch handler: use ServiceBatch or InboxBatch")
+		require(c.BatchSize >= 1 && c.BatchSize <= batchSizeMax || kind == noBatches, "BatchSize must be 1-%d", batchSizeMax)
+		require(c.inFlight() <= inFlightMax, "Concurrency times BatchSize must be at most %d", inFlightMax)
+		require(c.BatchWait >= 0, "BatchWait must not be negative")
+		require(kind != serviceBatches || c.Concurrency > 1 || c.BatchSize == 1,
+			"Concurrency 1 keeps the order of the source, which a bulk call cannot; set it to at least 2, and use OrderKey for messages that need an order")
+	}
+	if h, ok := c.Handler.(*serviceHandler); ok && h.invalid != nil {
+		errs = append(errs, ConfigError("%w", h.invalid))
+	}
 	require(c.MaxAttempts >= 1, "MaxAttempts must be positive")
 	require(c.RetryPeriod >= 0, "RetryPeriod must not be negative")
 	require(c.StallTimeout > 0, "StallTimeout must be positive")

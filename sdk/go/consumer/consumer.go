@@ -81,8 +81,8 @@ func (c *Consumer) runLoop(ctx context.Context) error {
 	defer stop(nil)
 	single := c.cfg.SingleActive != nil
 	l := newLoop(ctx, c, stop,
-		Subscription{MaxInFlight: c.cfg.Concurrency, Ordered: single || c.cfg.Concurrency == 1 || c.cfg.OrderKey != nil, SingleActive: single, DrainTimeout: c.cfg.DrainTimeout},
-		Subscription{MaxInFlight: min(c.cfg.Concurrency, parkedInFlightMax), Parked: true})
+		Subscription{MaxInFlight: c.cfg.inFlight(), Ordered: single || c.cfg.Concurrency == 1 || c.cfg.OrderKey != nil, SingleActive: single, DrainTimeout: c.cfg.DrainTimeout},
+		Subscription{MaxInFlight: min(c.cfg.inFlight(), parkedInFlightMax), Parked: true})
 	l.standby.Store(single)
 	c.running.Store(l)
 	switch {
@@ -109,6 +109,7 @@ type loop struct {
 	// have outlasted their own isolation.
 	lastTry     *isolationLock
 	gate        readGate
+	batches     gatherer
 	settledAt   atomic.Pointer[time.Time] // when the broker will have stored the last move of a crashing message
 	counting    sync.Map                  // IDs of running events whose start is recorded in the inbox, so that a crash leaves a trace
 	subscribers []*subscriber
@@ -170,7 +171,7 @@ func (l *loop) consume(ctx context.Context) {
 	// work outlives ctx by up to DrainTimeout, so that running handlers can finish.
 	work, abort := context.WithCancel(shutdown.NewContext(context.WithoutCancel(ctx), l.completionDeadline))
 	defer abort()
-	l.aborted, l.rules = work.Done(), l.deliveryPolicy()
+	l.aborted, l.rules, l.batches.work = work.Done(), l.deliveryPolicy(), work
 	l.parkedReadAt = time.Now().Add(parkedHeadStart(&l.settings))
 	var subscriptions, background sync.WaitGroup
 	for _, s := range l.subscribers {

@@ -24,8 +24,9 @@ const (
 // While claims or handlers keep failing, the window admits only single messages, called probes,
 // which test for recovery.
 type window struct {
-	slots   int
-	changed chan struct{} // signalled when capacity may have grown
+	slots      int
+	sequential bool          // the concurrency is 1, which promises the order of the source
+	changed    chan struct{} // signalled when capacity may have grown
 
 	mu    sync.Mutex
 	held  map[*job]struct{}
@@ -51,13 +52,20 @@ type place struct {
 	blocking bool          // the jobs behind it use no slot
 	// keyUnknown means that Config.OrderKey was unavailable. The job calls it again.
 	keyUnknown bool
+	// These are for a job that waits for its turn. See run_ahead.go.
+	offer       *inboxCall
+	ahead       *Attempt
+	failedAhead bool
 	// Only the job itself uses these two: it has paused fetching, or holds the lock of its lineage.
 	paused, publishing bool
 	warnedAt           time.Duration // its age at the last warning that it is taking too long
 }
 
-func newWindow(slots int) *window {
-	return &window{slots: slots, changed: make(chan struct{}, 1), held: map[*job]struct{}{}, lanes: map[string][]*job{}, failing: map[*job]struct{}{}}
+func newWindow(slots int, sequential bool) *window {
+	return &window{
+		slots: slots, sequential: sequential, changed: make(chan struct{}, 1),
+		held: map[*job]struct{}{}, lanes: map[string][]*job{}, failing: map[*job]struct{}{},
+	}
 }
 
 func (w *window) setUnbounded(unbounded bool) {
@@ -66,10 +74,10 @@ func (w *window) setUnbounded(unbounded bool) {
 	w.unbounded = unbounded
 }
 
-// laneOf returns "" for a job without a lane. With one slot, all jobs share a lane, because an adapter can
+// laneOf returns "" for a job without a lane. If the window is sequential, all jobs share a lane, because an adapter can
 // deliver more than the window has asked for.
 func (w *window) laneOf(j *job) string {
-	if w.slots == 1 {
+	if w.sequential {
 		return "*"
 	}
 	return j.OrderKey
@@ -207,7 +215,7 @@ func (w *window) yield(j *job) {
 func (w *window) crowded(j *job) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if j.place.waiting || w.slots == 1 {
+	if j.place.waiting || w.sequential {
 		return w.waiting > overflowAt || w.waitingBytes >= waitingBytesMax
 	}
 	return w.waiting+1 > overflowAt || w.waitingBytes+len(j.Message.Body) >= waitingBytesMax
@@ -228,8 +236,8 @@ func (w *window) block(first *job) {
 
 // vacate frees j's slot, if the limits allow it. w.mu must be held.
 func (w *window) vacate(j *job) {
-	// A concurrency of one promises strict order, so the only slot is never freed.
-	if !j.place.waiting && w.slots > 1 && (w.unbounded || w.waitingBytes < waitingBytesMax) {
+	// A concurrency of one promises strict order, so no slot is freed.
+	if !j.place.waiting && !w.sequential && (w.unbounded || w.waitingBytes < waitingBytesMax) {
 		j.place.waiting = true
 		w.waiting++
 		w.waitingBytes += len(j.Message.Body)

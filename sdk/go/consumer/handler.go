@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/bulk"
 	"github.com/warifu/warifu/sdk/go/internal/marks"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/hooks"
@@ -17,7 +18,8 @@ var clientHooks = hooks.Of(&warifu.Client{})
 
 // Handler deduplicates and processes events. [Service] and [Inbox] implement it. A handler
 // that wraps a Service handler must forward its method Observing() bool, or observe mode still
-// dead-letters messages without an ID.
+// dead-letters messages without an ID. One that wraps [ServiceBatch] or [InboxBatch] needs
+// Config.BatchSize, and its batches have one message of each order key.
 type Handler interface {
 	// Policy returns the consumer's policy. As long as Policy returns an error, the consumer loop
 	// does not connect to the broker, unless the policy returned with the error fails open.
@@ -78,9 +80,11 @@ func Service(client *warifu.Client, fn func(ctx context.Context, m *Message, g w
 }
 
 type serviceHandler struct {
-	client *warifu.Client
-	fn     func(context.Context, *Message, warifu.Grant) (warifu.Completion, error)
-	opts   []warifu.ClaimOption
+	client  *warifu.Client
+	fn      func(context.Context, *Message, warifu.Grant) (warifu.Completion, error)
+	batch   *bulk.Handler[grantedMessage, warifu.Completion] // set instead of fn
+	opts    []warifu.ClaimOption
+	invalid error // why opts are unusable
 
 	finished finishedRuns
 }
@@ -94,11 +98,23 @@ func (h *serviceHandler) Handle(ctx context.Context, e warifu.Event, m *Message)
 	if a.job != nil && a.job.client.Load() == nil {
 		a.job.client.Store(h.client)
 	}
-	if h.Observing() {
-		return h.handleObserved(ctx, a, e, m)
+	handle := h.handleClaimed
+	switch {
+	case h.invalid != nil:
+		return Attempt{Err: h.invalid}
+	case h.Observing():
+		handle = h.handleObserved
 	}
+	result := handle(ctx, a, e, m)
+	if h.batch != nil && marks.Has[bulk.NotRunError](result.Err) {
+		return a.retryAlone()
+	}
+	return result
+}
+
+func (h *serviceHandler) handleClaimed(ctx context.Context, a *attempt, e warifu.Event, m *Message) Attempt {
 	a.update(func() { a.records = h })
-	if err := a.checkReuse(ctx, e, h.exists); err != nil {
+	if err := h.checkReuse(ctx, a, e); err != nil {
 		return Attempt{Err: err}
 	}
 	if m.needsRecord { // a claim would create the record, and a redelivery would then pass this check
@@ -200,8 +216,13 @@ func (h *serviceHandler) earlierCompletion(a *attempt, e *warifu.Event, g *warif
 func (h *serviceHandler) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message, g *warifu.Grant) (warifu.Completion, error) {
 	return supervise(ctx, a, func(ctx context.Context, started func()) (done warifu.Completion, err error) {
 		defer recoverTo(&err)
-		started()
-		if done, err = h.fn(ctx, m, *g); err == nil {
+		if h.batch != nil {
+			done, err = h.runInBatch(ctx, a, grantedMessage{e, m, g, started})
+		} else {
+			started()
+			done, err = h.fn(ctx, m, *g)
+		}
+		if err == nil {
 			h.finished.put(e, g, done)
 		}
 		return done, err

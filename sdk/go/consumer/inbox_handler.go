@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"slices"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/shared/shutdown"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -24,14 +25,33 @@ func Inbox[T any](in *inbox.Inbox, db sqltx.DB[T], fn func(ctx context.Context, 
 	if in == nil || fn == nil {
 		return nil // New rejects a nil Handler
 	}
-	return &inboxHandler[T]{in, db, fn}
+	return &inboxHandler[T]{in, db, noBatches, func(ctx context.Context, items []Item, tx T) error {
+		done, err := fn(ctx, items[0].Message, tx)
+		if err == nil {
+			items[0].Complete(done)
+		}
+		return err
+	}}
+}
+
+// InboxBatch is [Inbox] for many messages in one transaction. The loop gathers up to Config.BatchSize
+// messages, and fn gets the new ones in the order of their arrival. fn follows the rules of
+// [inbox.RunBatch]. An item's error can also be [Permanent] or [Unavailable].
+func InboxBatch[T any](in *inbox.Inbox, db sqltx.DB[T], fn func(ctx context.Context, items []Item, tx T) error) Handler {
+	if in == nil || fn == nil {
+		return nil // New rejects a nil Handler
+	}
+	return &inboxHandler[T]{in, db, inboxBatches, fn}
 }
 
 type inboxHandler[T any] struct {
 	inbox *inbox.Inbox
 	db    sqltx.DB[T]
-	fn    func(context.Context, *Message, T) (warifu.Completion, error)
+	kind  batching
+	fn    func(context.Context, []Item, T) error
 }
+
+func (h *inboxHandler[T]) batching() batching { return h.kind }
 
 func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Policy, error) {
 	tx, err := h.db.Begin(ctx)
@@ -47,65 +67,70 @@ func (h *inboxHandler[T]) Policy(ctx context.Context, name string) (warifu.Polic
 func (h *inboxHandler[T]) Handle(ctx context.Context, e warifu.Event, m *Message) Attempt {
 	a := attemptOf(m)
 	a.update(func() { a.records, a.rolledBack = h, true })
-	if err := a.checkReuse(ctx, e, h.exists); err != nil {
-		return Attempt{Err: err}
-	}
+	c := &inboxCall{attempt: a, event: e, message: m}
 	gate := a.gate()
-	switch {
-	case gate == nil:
-		return h.run(ctx, a, &e, m)
-	case a.claim.Counted:
-		return h.runCounted(ctx, a, &e, m, gate)
+	if gate != nil {
+		c.gate, c.counts, c.reuse = *gate, a.claim.Counted, a.job.reuse
+		c.lane = a.job.window.laneOf(a.job)
 	}
-	// A first delivery does not look at the side row, so that a healthy message costs one transaction.
-	result := h.run(ctx, a, &e, m)
-	if result.Failed {
-		ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
-		defer cancel()
-		if found, err := h.sideRow(e.Consumer, e.ID).Join(ctx); err == nil { // or else the delivery counts alone
-			h.noteFailure(ctx, a, &e, &found)
+	if c.counts {
+		err := a.resendReport(ctx, h)
+		if err != nil && gate.FailClosed {
+			return Attempt{Err: err}
 		}
+		c.counts = err == nil
 	}
-	return result
-}
-
-// runCounted counts the attempt as a crash before it starts, and takes that back afterwards. The count needs its own
-// transaction, because a crash rolls back the handler's.
-func (h *inboxHandler[T]) runCounted(ctx context.Context, a *attempt, e *warifu.Event, m *Message, gate *progress.Claim) Attempt {
-	if _, busy := a.job.counting.LoadOrStore(e.ID, true); busy {
-		return Attempt{Err: warifu.ErrInProgress} // otherwise the attempt that is still running would look like a crash
+	h.call(ctx, c)
+	switch {
+	case c.state == deferred:
+		return h.confirmDeferral(ctx, a, &e, &c.gate.Found)
+	case c.state == inconclusive:
+		return a.retryAlone()
+	case !c.result.Failed || gate == nil:
+		return c.result
 	}
-	defer a.job.counting.Delete(e.ID)
-	row := h.sideRow(e.Consumer, e.ID)
-	switch err := h.begin(ctx, a, row, gate); {
-	case err != nil && gate.FailClosed:
-		return Attempt{Err: err}
-	case err != nil:
-		return h.run(ctx, a, e, m) // run reports the error if the database is down
-	case gate.Deferred:
-		return h.confirmDeferral(ctx, a, e, &gate.Found)
-	}
-	result := h.run(ctx, a, e, m)
 	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
 	defer cancel()
-	switch { // after an error, the row expires with the retention
-	case result.Failed:
-		h.noteFailure(ctx, a, e, &gate.Found)
-	case result.Result.Accepted:
-		_ = row.Delete(ctx)
-	default:
-		_ = row.Withdraw(ctx)
+	if c.counted {
+		h.noteFailure(ctx, a, &e, &c.gate.Found)
+	} else if found, err := h.sideRows(eventKey(&e)).Join(ctx); err == nil { // or else the delivery counts alone
+		h.noteFailure(ctx, a, &e, &found)
 	}
-	return result
+	return c.result
 }
 
-func (h *inboxHandler[T]) begin(ctx context.Context, a *attempt, row attempts.Row[T], gate *progress.Claim) error {
-	if err := a.resendReport(ctx, h); err != nil {
-		return err
+// call returns once c is no longer pending.
+func (h *inboxHandler[T]) call(ctx context.Context, c *inboxCall) {
+	if h.kind == inboxBatches {
+		if c.done = make(chan struct{}); c.attempt.submit(ctx, task{handler: h, call: c}) {
+			<-c.done
+			return
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
-	defer cancel()
-	return row.Begin(ctx, gate)
+	h.process(ctx, []*inboxCall{c})
+}
+
+func (h *inboxHandler[T]) runBatch(ctx context.Context, tasks []task) {
+	room := tasks[0].call.attempt.job.cfg.BatchSize - len(tasks)
+	for i, n := 0, len(tasks); i < n; i++ {
+		first := tasks[i].call.attempt.job
+		for _, c := range first.window.followers(first, room) {
+			tasks, room = append(tasks, task{arrival: c.follower.arrival, call: c}), room-1
+		}
+	}
+	slices.SortFunc(tasks, byArrival)
+	calls := make([]*inboxCall, len(tasks))
+	for i := range tasks {
+		calls[i] = tasks[i].call
+	}
+	h.process(ctx, calls)
+	for _, c := range slices.Backward(calls) { // a follower needs its result before it gets its turn
+		if c.follower != nil {
+			c.follower.window.noteAhead(c)
+		} else {
+			close(c.done)
+		}
+	}
 }
 
 // confirmDeferral asks the event's own record. The side row knows neither of a first delivery that has completed the
@@ -113,11 +138,11 @@ func (h *inboxHandler[T]) begin(ctx context.Context, a *attempt, row attempts.Ro
 func (h *inboxHandler[T]) confirmDeferral(ctx context.Context, a *attempt, e *warifu.Event, found *progress.Progress) Attempt {
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
-	switch result, err := h.lookUp(ctx, e); {
-	case errors.Is(err, context.DeadlineExceeded):
+	switch r := h.lookUp(ctx, *e)[0]; {
+	case errors.Is(r.Err, context.DeadlineExceeded):
 		return Attempt{Err: warifu.ErrInProgress}
-	case !errors.Is(err, errNoRecord):
-		return Attempt{Result: result, Err: err}
+	case !errors.Is(r.Err, errNoRecord):
+		return Attempt{Result: r.Result, Err: r.Err}
 	}
 	a.noteDeferral(found)
 	return Attempt{Err: warifu.ErrInProgress}
@@ -131,11 +156,11 @@ func (h *inboxHandler[T]) noteFailure(ctx context.Context, a *attempt, e *warifu
 func (h *inboxHandler[T]) save(ctx context.Context, g *warifu.Grant, f *progress.Failure) error {
 	ctx, cancel := shutdown.FromContext(ctx).Detach(ctx, bookkeepingTimeout)
 	defer cancel()
-	return h.sideRow(g.Consumer, g.EventID).Save(ctx, g.Fence, f)
+	return h.sideRows(leases.Key{Consumer: g.Consumer, EventID: g.EventID}).Save(ctx, g.Fence, f)
 }
 
-func (h *inboxHandler[T]) sideRow(consumer, eventID string) attempts.Row[T] {
-	return attempts.Row[T]{Inbox: h.inbox, DB: h.db, Consumer: consumer, EventID: eventID}
+func (h *inboxHandler[T]) sideRows(events ...leases.Key) attempts.Rows[T] {
+	return attempts.Rows[T]{Inbox: h.inbox, DB: h.db, Events: events}
 }
 
 func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byte) (warifu.Result, error) {
@@ -144,30 +169,15 @@ func (h *inboxHandler[T]) record(ctx context.Context, e warifu.Event, body []byt
 
 var errNoRecord = errors.New("the event has no record")
 
-// lookUp returns the event's stored result, or errNoRecord. It waits for an attempt that is running.
-func (h *inboxHandler[T]) lookUp(ctx context.Context, e *warifu.Event) (warifu.Result, error) {
-	return inbox.Run(ctx, h.inbox, h.db, *e, func(context.Context, T) (warifu.Completion, error) { return warifu.Completion{}, errNoRecord })
-}
-
-func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
-	_, err := h.lookUp(ctx, &e)
-	if errors.Is(err, errNoRecord) {
-		return false, nil
+// lookUp returns each event's stored result, or errNoRecord. It waits for attempts that are running.
+func (h *inboxHandler[T]) lookUp(ctx context.Context, events ...warifu.Event) []warifu.BatchResult {
+	for i := range events {
+		events[i].OrderKey = ""
 	}
-	return err == nil, err
-}
-
-func (h *inboxHandler[T]) run(ctx context.Context, a *attempt, e *warifu.Event, m *Message) Attempt {
-	var ran atomic.Bool
-	result, err := supervise(ctx, a, func(ctx context.Context, started func()) (warifu.Result, error) {
-		return inbox.Run(ctx, h.inbox, h.db, *e, func(ctx context.Context, tx T) (_ warifu.Completion, err error) {
-			ran.Store(true)
-			defer recoverTo(&err)
-			started()
-			return h.fn(ctx, m, tx)
-		})
-	}, nil)
-	// A failed commit counts as a handler failure. Otherwise a violation of a deferred constraint
-	// would be retried forever.
-	return Attempt{Result: result, Err: err, Failed: ran.Load() && !result.Accepted}
+	return inbox.RunBatch(ctx, h.inbox, h.db, events, func(_ context.Context, items []warifu.Item, _ T) error {
+		for i := range items {
+			items[i].Fail(errNoRecord)
+		}
+		return nil
+	})
 }

@@ -31,6 +31,10 @@ type job struct {
 	reopenGate func()
 	readTurn   *readTurn // nil unless the first read is recorded, and is still to come
 
+	arrival int64    // orders the messages of a batch
+	alone   bool     // its batch has failed, so it runs by itself
+	ahead   *Attempt // the result of a batch that has taken the message along, until its own attempt
+
 	trail     outage.Trail
 	readyTick int64 // when the message became ready to run; 0 after its first attempt
 
@@ -109,7 +113,8 @@ func (j *job) drive(ctx context.Context) delivery.EffectKind {
 // step adds the worker's situation to the input, and performs the step's signals.
 func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Now, in.Random = time.Now(), rand.Float64()
-	in.Stopping, in.Cancelled, in.Revoked = j.stopping.Err() != nil, ctx.Err() != nil, isClosed(j.Revoked)
+	in.Stopping = j.stopping.Err() != nil && j.ahead == nil // a message that has run is acknowledged, even in a drain
+	in.Cancelled, in.Revoked = ctx.Err() != nil, isClosed(j.Revoked)
 	in.Paused, in.Accepted = j.place.paused, j.accepted.Load()
 	in.Behind = j.place.turn != nil && !j.place.keyUnknown && !isClosed(j.place.turn)
 	in.Superseded, in.Finished = j.lineage.superseded(), j.finished != nil && (!in.Revoked || j.settings.CopiesRevoked)
@@ -117,7 +122,7 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 	in.Outage = j.trail.InPause || pause != nil // the pause may have ended just now
 	in.StillFailing = pause != nil && in.Now.Sub(pause.failedAt) < delivery.RetryDelayMax
 	in.Crowded = j.cause != nil && j.window.crowded(j)
-	in.Fresh = j.handlerRuns.Load() < int64(freshRuns*j.cfg.Concurrency) && j.stats.received.Load() < freshDeliveries
+	in.Fresh = j.fresh()
 	in.Unreported = j.unreported != nil
 
 	var effects delivery.Effects
@@ -128,6 +133,10 @@ func (j *job) step(ctx context.Context, in *delivery.Input) delivery.Effect {
 		}
 	}
 	return effects.Next
+}
+
+func (l *loop) fresh() bool {
+	return l.handlerRuns.Load() < int64(freshRuns*l.cfg.inFlight()) && l.stats.received.Load() < freshDeliveries
 }
 
 func (j *job) signal(ctx context.Context, s delivery.Signal) {
@@ -167,10 +176,12 @@ func (j *job) awaitTurn(limit time.Duration, in *delivery.Input) {
 	case limit > 0:
 		j.wait(j.aborted, limit, j.place.turn)
 	default:
+		j.offer()
 		select {
 		case <-j.place.turn:
 		case <-j.Revoked:
 		}
+		j.withdrawOffer()
 		j.readyTick = j.detector.tick()
 	}
 	if limit == 0 {

@@ -131,6 +131,7 @@ func (r *reuse) qualify(e warifu.Event) warifu.Event {
 // event returns the event to claim.
 func (j *job) event() warifu.Event {
 	e := warifu.Event{Consumer: j.cfg.Name, ID: j.identity.ID, Digests: j.identity.Digests, Time: j.identity.Time, RedeliveryWindow: j.settings.claimWindow()}
+	e.OrderKey = j.OrderKey
 	if j.reuse != nil && j.reuse.rechecked {
 		return j.reuse.recheck(e)
 	}
@@ -175,27 +176,21 @@ func (j *job) agreeOnEntry(ctx context.Context) (warifu.Digest, error) {
 
 // checkReuse returns errPositionReused if the qualified ID has a record. A claim cannot show this once
 // the earlier message's record has expired.
-func (a *attempt) checkReuse(ctx context.Context, e warifu.Event, exists func(context.Context, *attempt, warifu.Event) (bool, error)) error {
+func (h *serviceHandler) checkReuse(ctx context.Context, a *attempt, e warifu.Event) error {
 	if a.job == nil || a.job.reuse == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
-	found, err := exists(ctx, a, a.job.reuse.qualify(e))
-	if found {
-		return errPositionReused
-	}
-	return err
-}
-
-func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
 	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
 	a.update(func() { a.anySchemeMatches = policy.AcceptNoCommonScheme })
-	found, err := h.hasRecord(ctx, &e)
-	if err != nil && policy.OnUnavailable == warifu.FailOpen {
-		return false, nil
+	switch found, err := h.hasRecord(ctx, new(a.job.reuse.qualify(e))); {
+	case found:
+		return errPositionReused
+	case policy.OnUnavailable != warifu.FailOpen:
+		return err
 	}
-	return found, err
+	return nil
 }
 
 // hasRecord writes nothing, and needs only the scope for claims.

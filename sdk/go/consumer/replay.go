@@ -63,7 +63,7 @@ func (c *Consumer) Replay(ctx context.Context, opts ReplayOptions) (ReplayResult
 	// retry period, too.
 	own.cfg.MaxMissingIDs, own.cfg.MaxPause, own.cfg.RetryPeriod = -1, -1, 0
 	own.cfg.SingleActive, own.cfg.UnorderedAcrossWorkers = nil, true // a dead letter has lost its place
-	l := newLoop(ctx, own, stop, Subscription{MaxInFlight: c.cfg.Concurrency, DeadLetters: true})
+	l := newLoop(ctx, own, stop, Subscription{MaxInFlight: c.cfg.inFlight(), DeadLetters: true})
 	l.replay = &replay{reasons: opts.Reasons, left: cmp.Or(opts.Limit, math.MaxInt)}
 	var err error
 	switch l.settings, l.policy, err = own.check(ctx); {

@@ -47,7 +47,8 @@ type subscriber struct {
 }
 
 func newSubscriber(l *loop, sub Subscription) *subscriber {
-	s := &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), window: newWindow(sub.MaxInFlight), fetchEnded: make(chan struct{})}
+	s := &subscriber{loop: l, Subscription: sub, queue: make(chan *job, sub.MaxInFlight), fetchEnded: make(chan struct{})}
+	s.window = newWindow(sub.MaxInFlight, l.cfg.Concurrency == 1)
 	s.endFetch = sync.OnceFunc(func() { close(s.fetchEnded) })
 	return s
 }
@@ -143,6 +144,7 @@ func (s *subscriber) awaitCapacity(ctx context.Context, p *pause, nextProbe time
 
 func (s *subscriber) newJob(d *Delivery) *job {
 	j := &job{subscriber: s, Delivery: *d, dueAt: time.Now(), readyTick: s.detector.tick()}
+	j.arrival = j.readyTick
 	m, arrival := &j.Message, &j.state.Message
 	arrival.Count, arrival.Limit, arrival.Tombstone = d.Count, d.Limit, m.Tombstone
 	if s.Parked || s.DeadLetters {

@@ -27,7 +27,7 @@ const (
 )
 
 // supervise runs fn, a wrapper around the user's function, in a goroutine. HandlerTimeout counts
-// from when fn calls started(), which it must do just before the user's function. After
+// from when fn calls started(), which it must do just before each call of the user's function. After
 // HandlerTimeout or DrainTimeout, fn's context is cancelled. If fn still does not return, supervise
 // returns without it. Should fn return later, onLateResult receives its result.
 func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Context, started func()) (T, error), onLateResult func(T, error)) (T, error) {
@@ -57,10 +57,15 @@ func supervise[T any](ctx context.Context, a *attempt, fn func(ctx context.Conte
 		j.log().WarnContext(ctx, "warifu: handler abandoned, because it ignores its cancellation")
 		return *new(T), context.Cause(ctx)
 	}
-	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
-		return result, fmt.Errorf("%w: %w", cause, err)
+	return result, withCause(err, context.Cause(ctx))
+}
+
+// withCause adds why a handler was cancelled to its error. Either may be nil.
+func withCause(err, cause error) error {
+	if err != nil && cause != nil && !errors.Is(err, cause) {
+		return fmt.Errorf("%w: %w", cause, err)
 	}
-	return result, err
+	return err
 }
 
 // await reports whether the handler returned in time.
@@ -79,7 +84,7 @@ func (a *attempt) await(started, done <-chan struct{}, cancel context.CancelCaus
 		case <-started:
 			j.handlerStart.Store(new(time.Now()))
 			a.update(func() { j.setPaused(false) }) // the claim succeeded, so resume fetching if an earlier failed claim paused it
-			if started = nil; j.cfg.HandlerTimeout > 0 {
+			if j.cfg.HandlerTimeout > 0 {
 				timeout, cause = time.After(j.cfg.HandlerTimeout), ErrHandlerTimeout
 			}
 		case <-timeout:

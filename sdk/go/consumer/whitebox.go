@@ -10,6 +10,7 @@ import (
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/inbox"
 	"github.com/warifu/warifu/sdk/go/internal/attempts"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -17,13 +18,16 @@ import (
 // This file is for the tests in sdk/gotests.
 
 type (
-	// SideRow is an event's progress in an inbox.
-	SideRow[T any] = attempts.Row[T]
-	// Gate is the argument of SideRow.Begin.
+	// Gate is the argument of a side row's Begin.
 	Gate = progress.Claim
-	// Failure is the argument of SideRow.Save.
+	// Failure is the argument of its Save.
 	Failure = progress.Failure
 )
+
+// SideRow returns an event's progress in an inbox.
+func SideRow[T any](in *inbox.Inbox, db sqltx.DB[T], consumer, id string) attempts.Rows[T] {
+	return attempts.Rows[T]{Inbox: in, DB: db, Events: []leases.Key{{Consumer: consumer, EventID: id}}}
+}
 
 var errNoCrash = errors.New("no attempt has begun")
 
@@ -39,7 +43,7 @@ func CrashInService(ctx context.Context, c *warifu.Client, e warifu.Event, resta
 // CrashInInbox leaves the side row as an attempt that has killed its worker does.
 func CrashInInbox[T any](ctx context.Context, in *inbox.Inbox, db sqltx.DB[T], consumer, id string, restart bool) error {
 	gate := &Gate{CrashesMax: math.MaxUint32, Restart: restart}
-	if err := (SideRow[T]{Inbox: in, DB: db, Consumer: consumer, EventID: id}).Begin(ctx, gate); err != nil || gate.Deferred {
+	if err := SideRow(in, db, consumer, id).Begin(ctx, gate); err != nil || gate.Deferred {
 		return errors.Join(errNoCrash, err)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -59,6 +60,28 @@ func (g commitGuard) undo(ctx context.Context, effect savepoint) error {
 	default:
 		return fmt.Errorf("could not abort the transaction; roll it back and do not commit: %w", err)
 	}
+}
+
+// forbidCommit guards records that were inserted as succeeded. That saves a batch the update of each row, but a
+// handler's own COMMIT would make them final before their effects.
+func (a *applyCall) forbidCommit(ctx context.Context) error {
+	return a.execCursor(ctx, a.statements.forbidCommit)
+}
+
+func (a *applyCall) allowCommit(ctx context.Context) error {
+	return a.execCursor(ctx, a.statements.allowCommit)
+}
+
+func (a *applyCall) execCursor(ctx context.Context, statement string) error {
+	if a.presumed == warifu.NoOutcome {
+		return nil
+	}
+	// A batch can run within another's transaction, so each cursor has its own name.
+	const name = "warifu_no_commit"
+	if _, err := a.tx.Exec(ctx, strings.Replace(statement, name, fmt.Sprintf("%s_%x", name, a.inserted[0].key[:8]), 1)); err != nil {
+		return fmt.Errorf("guard the commit: %w", err)
+	}
+	return nil
 }
 
 // isTxAborted reports whether a statement's error proves that the transaction cannot commit. A "bad

@@ -92,7 +92,7 @@ func New(c Config) (*Inbox, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
-	return &Inbox{cfg: c, batchMax: batchMax, statements: map[sqltx.Dialect]statements{
+	return &Inbox{cfg: c, batchMax: batchMax, statements: map[sqltx.Dialect]*statements{
 		sqltx.DialectPostgres: newStatements(sqltx.DialectPostgres, c.Table),
 		sqltx.DialectSQLite:   newStatements(sqltx.DialectSQLite, c.Table),
 	}}, nil

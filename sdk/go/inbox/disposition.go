@@ -44,6 +44,11 @@ func Disposition(r warifu.Result, err error) warifu.Action {
 	return warifu.DispositionOf(r, err)
 }
 
+// mustRedeliver reports whether the event may yet take effect without a person, so that the later events of its key must wait.
+func mustRedeliver(r *warifu.BatchResult) bool {
+	return !r.Accepted && Disposition(r.Result, r.Err).Kind == warifu.ActionNack
+}
+
 func isHandlerError(err error) bool {
 	_, ok := errors.AsType[*handlerError](err)
 	return ok

@@ -2,12 +2,12 @@ package inbox
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
@@ -21,23 +21,23 @@ var sqliteRollbackCodes = []int{7, 9, 10, 13}
 // A ROLLBACK in the handler removes the event's record, and the handler's later statements
 // autocommit. Without a new record, every delivery would repeat those statements. The inbox cannot
 // intercept the ROLLBACK, because the handler uses the driver's transaction directly.
-func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, began time.Time, cause error) error {
+func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, cause error) error {
 	if a.tx.Dialect() == sqltx.DialectSQLite && rolledBackBySQLite(ctx, cause) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	// If the handler ended the transaction and began another, the inbox's savepoint is gone, and
-	// the inbox's statement fails with SQLSTATE 3B001. Take that error as proof without calling
+	// If the handler ended the transaction and began another, the inbox's savepoint or cursor is gone, and
+	// the inbox's statement fails with SQLSTATE 3B001 or 34000. Take that error as proof without calling
 	// txEnded, whose query would fail because the error has aborted the new transaction.
 	state, _ := sqlState(cause)
-	if lostSavepoint := state == "3B001" && !isHandlerError(cause); !lostSavepoint && !a.txEnded(ctx, began) {
+	if lost := (state == "3B001" || state == "34000") && !isHandlerError(cause); !lost && !a.txEnded(ctx) {
 		return nil
 	}
 	_, _ = a.tx.Exec(ctx, "ROLLBACK") // fails unless the handler began another transaction
 	// err and cause are formatted with %v. If they were wrapped, a retryable database error in them
 	// would make the caller run the handler again.
-	if _, err := a.insert(ctx); err != nil && !errors.Is(err, sql.ErrNoRows) {
+	if err := a.insert(ctx, a.inserted, false, func([]byte) {}); err != nil {
 		return fmt.Errorf("the handler ended the transaction, and a redelivery may repeat its effect; "+
 			"check its writes before the event is redelivered, and use a savepoint instead of COMMIT or ROLLBACK (%v): %w", err, ErrUnfinished)
 	}
@@ -45,17 +45,18 @@ func (a *applyCall) markInDoubtIfTxEnded(ctx context.Context, began time.Time, c
 }
 
 // txEnded reports whether statements now run outside the transaction that inserted the record.
-func (a *applyCall) txEnded(ctx context.Context, began time.Time) bool {
+func (a *applyCall) txEnded(ctx context.Context) bool {
 	if a.tx.Dialect() == sqltx.DialectSQLite {
 		return savepoint{a.tx, savepointEvent}.undo(ctx) != nil && a.lacksOutcome(ctx)
 	}
 	var now dbTime // now() is constant within a transaction
-	return a.tx.QueryRow(ctx, a.statements.clock).Scan(&now) == nil && !began.Equal(time.Time(now))
+	return a.tx.QueryRow(ctx, a.statements.clock).Scan(&now) == nil && !a.began.Equal(time.Time(now))
 }
 
 func (a *applyCall) lacksOutcome(ctx context.Context) bool {
-	found, err := a.get(ctx)
-	return errors.Is(err, sql.ErrNoRows) || err == nil && found.outcome == 0
+	var r record
+	first := a.inserted[:1] // the records of one transaction have an outcome together
+	return a.get(ctx, first, map[string]*record{string(first[0].key): &r}) == nil && r.stored.Outcome == warifu.NoOutcome
 }
 
 // rolledBackBySQLite reports whether SQLite, not the handler, may have rolled back after err.

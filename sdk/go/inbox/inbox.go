@@ -2,14 +2,10 @@ package inbox
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/warifu/warifu/sdk/go"
-	"github.com/warifu/warifu/sdk/go/internal/marks"
-	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/internal/validate"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
@@ -19,8 +15,8 @@ import (
 type Inbox struct {
 	cfg        Config
 	tenant     string
-	batchMax   int                          // how far RunSweeper may raise cfg.SweepBatch
-	statements map[sqltx.Dialect]statements // read only
+	batchMax   int                           // how far RunSweeper may raise cfg.SweepBatch
+	statements map[sqltx.Dialect]*statements // read only
 }
 
 // Errors that this package returns in addition to those of package warifu.
@@ -62,9 +58,6 @@ var (
 // returns [ErrUnfinished] to this and all later deliveries. It can do so only once the handler
 // has returned, so a concurrent delivery or a crash can still repeat those writes.
 type Handler func(ctx context.Context) (warifu.Completion, error)
-
-// insertTries limits how often Apply tries to insert a record before it returns errRecordDeleted.
-const insertTries = 3
 
 // Config returns the inbox's configuration, with the defaults filled in.
 func (in *Inbox) Config() Config { return in.cfg }
@@ -123,139 +116,19 @@ func (in *Inbox) ForTenant(name string) (*Inbox, error) {
 // If another transaction is applying the same event, Apply waits for it to finish. The
 // wait is limited by ctx and by the connection's lock_timeout or busy_timeout.
 func (in *Inbox) Apply(ctx context.Context, tx sqltx.Tx, e warifu.Event, handler Handler) (warifu.Result, error) {
-	a := applyCall{in: in, tx: tx, event: &e, undo: undoMethodFor(in.cfg.KeepRejectedWrites, tx.Dialect(), false)}
-	result, err := a.apply(ctx, handler)
+	only := in.newEntry(0, &e)
+	err := only.out.Err
+	if err == nil && handler == nil {
+		err = errNoHandler
+	}
+	if err == nil {
+		a := applyCall{in: in, tx: tx, entries: []*entry{&only}, undo: in.undoMethod(tx.Dialect(), false, 1)}
+		if err = a.apply(ctx, singleHandler(handler)); err == nil {
+			err = only.out.Err
+		}
+	}
 	if err != nil {
 		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
 	}
-	return result, nil
-}
-
-func (a *applyCall) apply(ctx context.Context, handler Handler) (warifu.Result, error) {
-	in, tx, e := a.in, a.tx, a.event
-	if err := checkEvent(e); err != nil {
-		return warifu.Result{}, err
-	}
-	if handler == nil {
-		return warifu.Result{}, errNoHandler
-	}
-	if err := tx.Check(ctx); err != nil {
-		return warifu.Result{}, err
-	}
-	digests, err := encodeDigests(e.Digests)
-	if err != nil {
-		return warifu.Result{}, fmt.Errorf("encode the digests: %w", err)
-	}
-	a.statements, a.key, a.digests = in.statements[tx.Dialect()], tables.InboxKey(in.tenant, e.Consumer, e.ID), digests
-	for range insertTries {
-		result, err := a.runIfNew(ctx, handler)
-		if !errors.Is(err, sql.ErrNoRows) || isHandlerError(err) {
-			return result, err
-		}
-		found, err := a.get(ctx)
-		if err == nil {
-			return found.replay(e.Digests)
-		}
-		if !errors.Is(err, sql.ErrNoRows) {
-			return warifu.Result{}, fmt.Errorf("read the record: %w", err)
-		}
-	}
-	return warifu.Result{}, errRecordDeleted
-}
-
-type applyCall struct {
-	in         *Inbox
-	tx         sqltx.Tx
-	statements statements
-	key        []byte
-	digests    string
-	event      *warifu.Event
-	undo       undoMethod
-	effect     savepoint          // the savepoint around the handler, while it exists
-	rejection  *warifu.Completion // set together with errRollBack
-	// synchronous is set once the database has reported a synchronous standby.
-	synchronous bool
-}
-
-// runIfNew inserts the record and runs the handler. It returns sql.ErrNoRows if the record already
-// exists. After any other error or a panic, it prevents the event's writes from being committed.
-func (a *applyCall) runIfNew(ctx context.Context, handler Handler) (result warifu.Result, err error) {
-	g, err := a.newCommitGuard(ctx)
-	if err != nil {
-		return warifu.Result{}, err
-	}
-	var now time.Time
-	skipUndo, ran := false, false
-	defer func() {
-		if skipUndo || a.rejection != nil {
-			return
-		}
-		if ran {
-			if ended := a.markInDoubtIfTxEnded(ctx, now, err); ended != nil {
-				err = ended
-				return
-			}
-		}
-		err = errors.Join(err, g.undo(ctx, a.effect))
-	}()
-	now, err = a.insert(ctx)
-	if errors.Is(err, sql.ErrNoRows) {
-		skipUndo = true // there is nothing to undo, and the transaction can go on
-		return warifu.Result{}, errors.Join(sql.ErrNoRows, g.release(ctx))
-	}
-	if err != nil {
-		return warifu.Result{}, fmt.Errorf("insert the record: %w", err)
-	}
-	if timeErr := (clocks{now, time.Now()}).checkTime(a.event.Time, a.in.cfg.Retention+sweepGrace); timeErr != nil {
-		return warifu.Result{}, timeErr
-	}
-	ran = true
-	stored, err := a.runHandler(ctx, handler, now)
-	if err != nil {
-		return warifu.Result{}, err
-	}
-	stored.CompletedAt = now
-	if err := g.release(ctx); err != nil {
-		return warifu.Result{}, err
-	}
-	skipUndo = true
-	return warifu.Result{Stored: stored, Applied: true, Accepted: true}, nil
-}
-
-func (a *applyCall) runHandler(ctx context.Context, handler Handler, began time.Time) (warifu.Stored, error) {
-	if a.undo == undoToSavepoint {
-		effect := savepoint{a.tx, savepointEffect}
-		if err := effect.set(ctx); err != nil {
-			return warifu.Stored{}, err
-		}
-		a.effect = effect
-	}
-	done, err := callHandler(ctx, handler)
-	if rejected, ok := findRejection(err); ok {
-		done, err = rejected, nil
-	}
-	if err != nil {
-		return warifu.Stored{}, &handlerError{marks.Scope(err), a.isRetryableHandlerError(ctx, err)}
-	}
-	if err := checkCompletion(&done); err != nil {
-		return warifu.Stored{}, err
-	}
-	if done.Outcome == warifu.Rejected {
-		if err := a.undoRejected(ctx, done, began); err != nil {
-			return warifu.Stored{}, err
-		}
-	}
-	if err := a.effect.release(ctx); err != nil {
-		return warifu.Stored{}, err
-	}
-	a.effect = savepoint{}
-	return a.complete(ctx, &done)
-}
-
-// callHandler cancels the handler's context when the handler returns. That closes any *sql.Rows
-// left open, which would otherwise block the commit or rollback.
-func callHandler(ctx context.Context, handler Handler) (warifu.Completion, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	return handler(ctx)
+	return only.out.Result, nil
 }

@@ -1,139 +1,195 @@
 package inbox
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 // record is a row of the inbox table.
 type record struct {
+	origin recordOrigin
+	first  *entry // the first copy of its event in the transaction
+
 	digests  string
-	outcome  int64
-	omitted  int64
 	stored   warifu.Stored
-	metadata string
+	metadata string // as stored, unless stored has it
 }
 
-// insert adds a record without an outcome and returns its timestamp. It returns sql.ErrNoRows if
-// the event already has a record. PostgreSQL also gets this process's time, as a check on the
-// database's clock.
-func (a *applyCall) insert(ctx context.Context) (time.Time, error) {
-	args := []any{a.key, a.in.tenant, a.event.Consumer, a.event.ID, a.digests, a.in.cfg.Retention.Microseconds()}
+type recordOrigin uint8
+
+const (
+	absent recordOrigin = iota
+	insertedNow
+	existing
+)
+
+// insert adds the records that do not exist, and passes their keys to the callback. They have no outcome, unless presume is
+// set and the database can forbid a commit. PostgreSQL also gets this process's time, as a check on the database's clock.
+func (a *applyCall) insert(ctx context.Context, entries []*entry, presume bool, inserted func(key []byte)) error {
+	sorted := slices.SortedFunc(slices.Values(entries), func(a, b *entry) int { return bytes.Compare(a.key, b.key) })
+	n := len(sorted)
+	keys, consumers, ids, digests := make([]byte, 0, n*sha256.Size), make([]string, n), make([]string, n), make([]string, n)
+	for i, e := range sorted {
+		keys, consumers[i], ids[i], digests[i] = append(keys, e.key...), e.event.Consumer, e.event.ID, e.digests
+	}
+	args := []any{keys, a.in.tenant, a.in.cfg.Retention.Microseconds()}
 	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite runs in this process, so it has no separate clock to check
-		args = append(args, time.Now().Add(-clockTolerance))
+		args = append(args, time.Now().Add(-clockTolerance), presume)
 	}
-	var now dbTime
-	err := a.tx.QueryRow(ctx, a.statements.insert, args...).Scan(&now, &a.synchronous)
-	return time.Time(now), err
+	args = append(args, tables.Rows(a.tx.Dialect(), consumers, ids, digests)...)
+	var key []byte
+	var outcome int64
+	into := []any{&key, &outcome, (*dbTime)(&a.began), &a.synchronous}
+	return tables.Each(ctx, a.tx, a.statements.insert, args, func(row sqltx.Row) error {
+		if err := row.Scan(into...); err != nil {
+			return err
+		}
+		a.presumed = warifu.Outcome(outcome) //nolint:gosec // 0 or 1
+		inserted(key)
+		return nil
+	})
 }
 
-func (a *applyCall) get(ctx context.Context) (record, error) {
-	var r record
-	var at dbTime
-	err := a.tx.QueryRow(ctx, a.statements.get, a.key).Scan(
-		&r.digests, &r.outcome, &r.omitted, &r.stored.ContentType, &r.metadata, &r.stored.Body, &at, &a.synchronous)
-	if err == nil && a.synchronous {
-		err = a.lock(ctx, a.tx) // so that tx commits only once the record is on the standby
+// get fills in the records that exist.
+func (a *applyCall) get(ctx context.Context, entries []*entry, records map[string]*record) error {
+	var found [][]byte
+	err := tables.Each(ctx, a.tx, a.statements.get, []any{tables.InboxKeys(a.tx.Dialect(), keysOf(entries))}, func(row sqltx.Row) error {
+		var r record
+		var key []byte
+		var outcome, omitted int64
+		s := &r.stored
+		if err := row.Scan(&key, &r.digests, &outcome, &omitted, &s.ContentType, &r.metadata, &s.Body, (*dbTime)(&s.CompletedAt), &a.synchronous); err != nil {
+			return err
+		}
+		s.Outcome, s.Omitted = warifu.Outcome(outcome), warifu.Omission(omitted) //nolint:gosec // the table checks one, and the other was an Omission
+		r.first = records[string(key)].first
+		*records[string(key)], found = r, append(found, key)
+		return nil
+	})
+	if err == nil && a.synchronous { // so that tx commits only once the records are on the standby
+		found, err = a.lock(ctx, a.tx, found)
 	}
-	r.stored.CompletedAt = time.Time(at)
-	return r, err
+	for _, key := range found {
+		records[string(key)].origin = existing
+	}
+	return err
 }
 
-// lock locks the record's row, to make the commit of tx wait for PostgreSQL's synchronous standby.
+func keysOf(entries []*entry) [][]byte {
+	keys := make([][]byte, len(entries))
+	for i, e := range entries {
+		keys[i] = e.key
+	}
+	return keys
+}
+
+// lock locks the records' rows, to make the commit of tx wait for PostgreSQL's synchronous standby.
 // A record can be visible before it has reached the standby, and a failover would then lose it. A
 // transaction that only reads does not wait, but a row lock counts as a write. lock returns
-// sql.ErrNoRows if the record is missing.
-func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx) error {
-	var one int
-	return tx.QueryRow(ctx, a.statements.lock, a.key).Scan(&one)
+// those of the keys that have a record.
+func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx, keys [][]byte) (locked [][]byte, err error) {
+	err = tables.Each(ctx, tx, a.statements.lock, []any{tables.Array(keys)}, func(row sqltx.Row) error {
+		locked = append(locked, nil)
+		return row.Scan(&locked[len(locked)-1])
+	})
+	if err != nil {
+		return nil, err
+	}
+	return locked, nil
 }
 
 // replay returns the result for a duplicate. It compares the digests first, so a delivery with
 // different content learns nothing about the record. A corrupt record is an error and is never
 // treated as absent.
-func (r *record) replay(given []warifu.Digest) (warifu.Result, error) {
+func (r *record) replay(given []warifu.Digest) warifu.BatchResult {
 	same, err := digestsMatch(r.digests, given)
 	switch {
 	case err != nil:
-		return warifu.Result{}, err
+		return warifu.BatchResult{Err: err}
 	case !same:
-		return warifu.Result{}, warifu.ErrMismatch
-	case r.outcome == 0:
-		return warifu.Result{}, ErrUnfinished
+		return warifu.BatchResult{Err: warifu.ErrMismatch}
+	case r.stored.Outcome == warifu.NoOutcome:
+		return warifu.BatchResult{Err: ErrUnfinished}
 	}
+	stored := r.stored
 	if r.metadata != "" {
-		if err := json.Unmarshal([]byte(r.metadata), &r.stored.Metadata); err != nil {
-			return warifu.Result{}, fmt.Errorf("decode the record's metadata: %w", err)
+		if err := json.Unmarshal([]byte(r.metadata), &stored.Metadata); err != nil {
+			return warifu.BatchResult{Err: fmt.Errorf("decode the record's metadata: %w", err)}
 		}
 	}
-	r.stored.Outcome = warifu.Outcome(r.outcome)  //nolint:gosec // 0-2, which the table checks
-	r.stored.Omitted = warifu.Omission(r.omitted) //nolint:gosec // written from an Omission
-	return warifu.Result{Stored: r.stored, Replayed: true, Accepted: true}, nil
+	return warifu.BatchResult{Result: warifu.Result{Stored: stored, Replayed: true, Accepted: true}}
 }
 
-// complete stores the outcome in the record that this transaction inserted.
-func (a *applyCall) complete(ctx context.Context, done *warifu.Completion) (warifu.Stored, error) {
-	s := warifu.Stored{Outcome: done.Outcome, Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata}
-	s.Outcome = cmp.Or(s.Outcome, warifu.Succeeded)
-	if len(s.Body) > a.in.cfg.MaxBody {
-		s.Body, s.Omitted = nil, warifu.TooLarge
-	}
-	metadata := ""
-	if len(s.Metadata) > 0 {
-		text, err := json.Marshal(s.Metadata)
-		if err != nil {
-			return warifu.Stored{}, fmt.Errorf("encode the metadata: %w", err)
+// complete stores the outcomes in the records that this transaction inserted.
+func (a *applyCall) complete(ctx context.Context) error {
+	var changed []*entry
+	for _, e := range a.inserted {
+		done := cmp.Or(e.rejection, &e.done)
+		s := warifu.Stored{
+			Outcome: cmp.Or(done.Outcome, warifu.Succeeded), Body: done.Body, ContentType: done.ContentType, Metadata: done.Metadata, CompletedAt: a.began,
 		}
-		metadata = string(text)
+		if s.Outcome != a.presumed || len(s.Body) > 0 || s.ContentType != "" || len(s.Metadata) > 0 {
+			changed = append(changed, e)
+		}
+		if len(s.Body) > a.in.cfg.MaxBody {
+			s.Body, s.Omitted = nil, warifu.TooLarge
+		}
+		e.out = warifu.BatchResult{Result: warifu.Result{Stored: s, Applied: true, Accepted: true}}
 	}
-	n, err := a.tx.Exec(ctx, a.statements.complete,
-		a.key, int64(s.Outcome), int64(s.Omitted), s.ContentType, metadata, s.Body)
+	if err := a.allowCommit(ctx); err != nil || len(changed) == 0 {
+		return err
+	}
+	statement, args := a.completeStatement(changed)
+	n, err := a.tx.Exec(ctx, statement, args...)
 	if err != nil {
-		return warifu.Stored{}, fmt.Errorf("store the outcome: %w", err)
+		return fmt.Errorf("store the outcome: %w", err)
 	}
-	if n != 1 {
-		return warifu.Stored{}, errors.New("store the outcome: the record is missing; " +
+	if n != int64(len(changed)) {
+		return errors.New("store the outcome: the record is missing; " +
 			"the handler must not end the transaction or roll back to an earlier savepoint")
 	}
-	return s, nil
+	return nil
 }
 
-// rejectionType is the unexported type of the error that warifu.Reject returns. Matching any
-// RejectedError would be wrong: a handler may just be passing on that error from its own call for
-// another event, without meaning to reject this one.
-var rejectionType = reflect.TypeOf(warifu.Reject(warifu.Completion{}))
+func (a *applyCall) completeStatement(entries []*entry) (statement string, args []any) {
+	if s := &entries[0].out.Stored; len(entries) == 1 {
+		return a.statements.complete, []any{
+			entries[0].key, int64(s.Outcome), int64(s.Omitted), s.ContentType, encodeMetadata(s.Metadata), s.Body, int64(a.presumed),
+		}
+	}
+	bodies, columns := []byte{}, make([][]string, 6)
+	for _, e := range entries {
+		s := &e.out.Stored
+		for i, value := range [...]string{
+			strconv.Itoa(int(s.Outcome)), strconv.Itoa(int(s.Omitted)), s.ContentType, encodeMetadata(s.Metadata),
+			strconv.Itoa(len(bodies) + 1), strconv.Itoa(len(s.Body)),
+		} {
+			columns[i] = append(columns[i], value)
+		}
+		bodies = append(bodies, s.Body...)
+	}
+	return a.statements.completeMany, append([]any{bytes.Join(keysOf(entries), nil), bodies, int64(a.presumed)}, tables.Rows(a.tx.Dialect(), columns...)...)
+}
 
-// findRejection returns the completion of the first warifu.Reject error in err's tree.
-func findRejection(err error) (warifu.Completion, bool) {
-	for err != nil {
-		if reflect.TypeOf(err) == rejectionType {
-			break
-		}
-		if many, ok := err.(interface{ Unwrap() []error }); ok {
-			for _, inner := range many.Unwrap() {
-				if c, ok := findRejection(inner); ok {
-					return c, true
-				}
-			}
-			return warifu.Completion{}, false
-		}
-		err = errors.Unwrap(err)
+func encodeMetadata(metadata map[string]string) string {
+	if len(metadata) == 0 {
+		return ""
 	}
-	rejected, ok := errors.AsType[*warifu.RejectedError](err)
-	if !ok {
-		return warifu.Completion{}, false
-	}
-	s := rejected.Stored
-	return warifu.Completion{Outcome: warifu.Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}, true
+	text, _ := json.Marshal(metadata) // strings always encode
+	return string(text)
 }
 
 // dbTime scans a PostgreSQL timestamp, or Unix milliseconds from SQLite.
@@ -153,13 +209,13 @@ func (d *dbTime) Scan(src any) error {
 
 // encodeDigests returns a JSON object that maps each scheme to its hex digest, so that operators
 // can read the column.
-func encodeDigests(digests []warifu.Digest) (string, error) {
+func encodeDigests(digests []warifu.Digest) string {
 	byScheme := make(map[string]string, len(digests))
 	for _, d := range digests {
 		byScheme[d.Scheme] = hex.EncodeToString(d.Value)
 	}
-	text, err := json.Marshal(byScheme)
-	return string(text), err
+	text, _ := json.Marshal(byScheme) // strings always encode
+	return string(text)
 }
 
 // digestsMatch reports whether a delivery has the stored event's content. The two must share at

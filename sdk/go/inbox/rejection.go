@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
@@ -25,12 +26,12 @@ const (
 	undoToSavepoint
 )
 
-// undoMethodFor chooses the method. ownTx means that the transaction holds nothing but this event.
-func undoMethodFor(keep bool, dialect sqltx.Dialect, ownTx bool) undoMethod {
+// undoMethod chooses the method. ownTx means that the transaction holds nothing but the events.
+func (in *Inbox) undoMethod(dialect sqltx.Dialect, ownTx bool, events int) undoMethod {
 	switch {
-	case keep:
+	case in.cfg.KeepRejectedWrites:
 		return undoNothing
-	case dialect == sqltx.DialectSQLite:
+	case dialect == sqltx.DialectSQLite && events == 1:
 		return undoToGuard
 	case ownTx:
 		return undoTransaction
@@ -38,44 +39,68 @@ func undoMethodFor(keep bool, dialect sqltx.Dialect, ownTx bool) undoMethod {
 	return undoToSavepoint
 }
 
-// errRollBack makes Run roll back, and store applyCall.rejection in a second transaction.
-var errRollBack = errors.New("the rejected event's transaction must be rolled back")
+// errRollBack makes Run roll back its transaction, which is still open, and go on without applyCall.culprits.
+var errRollBack = errors.New("the transaction must be rolled back")
 
-// undoRejected undoes the handler's writes, or returns errRollBack. began is the record's timestamp.
-func (a *applyCall) undoRejected(ctx context.Context, rejection warifu.Completion, began time.Time) error {
-	switch a.undo {
-	case undoNothing:
-	case undoToSavepoint:
+// undoRejected undoes the handler's writes for the transaction's only event.
+func (a *applyCall) undoRejected(ctx context.Context) error {
+	if a.undo == undoToSavepoint {
 		return a.effect.undo(ctx)
-	case undoToGuard:
-		if err := (savepoint{a.tx, savepointEvent}).undo(ctx); err != nil {
-			return err
-		}
-		if _, err := a.insert(ctx); err != nil {
-			return fmt.Errorf("insert the record again: %v", err) //nolint:errorlint // sql.ErrNoRows would look like a duplicate
-		}
-	case undoTransaction:
-		if err := a.checkTxOpen(ctx, began); err != nil {
-			return err
-		}
-		a.rejection = &rejection
-		return errRollBack
+	}
+	if err := (savepoint{a.tx, savepointEvent}).undo(ctx); err != nil {
+		return err
+	}
+	if err := a.insert(ctx, a.inserted, false, func([]byte) {}); err != nil {
+		return fmt.Errorf("insert the record again: %w", err)
 	}
 	return nil
 }
 
 // checkTxOpen returns an error if the connection or the transaction has ended. A handler can mistake
 // a lost connection for a reason to reject its event, and a rollback cannot undo what it has committed.
-func (a *applyCall) checkTxOpen(ctx context.Context, began time.Time) error {
+// aborted means that an SQL error, such as a unique violation, has left nothing but a rollback.
+func (a *applyCall) checkTxOpen(ctx context.Context) (aborted bool, _ error) {
+	if a.tx.Dialect() == sqltx.DialectSQLite {
+		return false, savepoint{a.tx, savepointEvent}.undo(ctx)
+	}
 	var now dbTime // now() is constant within a transaction
 	err := a.tx.QueryRow(ctx, a.statements.clock).Scan(&now)
 	switch state, _ := sqlState(err); {
-	case state == "25P02": // the handler has rejected the event after an SQL error, such as a unique violation
-		return nil
+	case state == "25P02":
+		return true, nil
 	case err != nil:
-		return fmt.Errorf("check the transaction of a rejected event: %w", err)
-	case !began.Equal(time.Time(now)):
-		return errors.New("the writes of the rejected event cannot be undone")
+		return false, fmt.Errorf("check the transaction of a rejected or failed event: %w", err)
+	case !a.began.Equal(time.Time(now)):
+		return false, errors.New("the writes of the rejected or failed event cannot be undone")
 	}
-	return nil
+	return false, nil
+}
+
+// rejectionType is the unexported type of the error that warifu.Reject returns. Matching any
+// RejectedError would be wrong: a handler may just be passing on that error from its own call for
+// another event, without meaning to reject this one.
+var rejectionType = reflect.TypeOf(warifu.Reject(warifu.Completion{}))
+
+// findRejection returns the completion of the first warifu.Reject error in err's tree.
+func findRejection(err error) (warifu.Completion, bool) {
+	for err != nil {
+		if reflect.TypeOf(err) == rejectionType {
+			break
+		}
+		if many, ok := err.(interface{ Unwrap() []error }); ok {
+			for _, inner := range many.Unwrap() {
+				if c, ok := findRejection(inner); ok {
+					return c, true
+				}
+			}
+			return warifu.Completion{}, false
+		}
+		err = errors.Unwrap(err)
+	}
+	rejected, ok := errors.AsType[*warifu.RejectedError](err)
+	if !ok {
+		return warifu.Completion{}, false
+	}
+	s := rejected.Stored
+	return warifu.Completion{Outcome: warifu.Rejected, Body: s.Body, ContentType: s.ContentType, Metadata: s.Metadata}, true
 }

@@ -33,6 +33,8 @@ var retryStates = []string{
 // Sets of SQLSTATE classes. conflictStates indicate a conflict with another transaction.
 var (
 	conflictStates = []string{"40", "55", "CR"}
+	// dataStates blame a value, such as text that the database's encoding lacks.
+	dataStates = []string{"22"}
 	// serverStates blame the server or session, not the transaction's content.
 	serverStates = []string{"08", "25", "40", "53", "55", "57", "58", "CR", "XX"}
 )

@@ -2,8 +2,10 @@ package inbox
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/replication"
@@ -33,50 +35,58 @@ func Run[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
 	if handler == nil {
 		return warifu.Result{}, fmt.Errorf("inbox: %w", errNoHandler)
 	}
+	single := func(tx T) entriesHandler {
+		return singleHandler(func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, tx) })
+	}
+	result := runBatch(ctx, in, db, []warifu.Event{e}, single)[0]
+	return result.Result, result.Err
+}
+
+// runTransaction applies the entries in one transaction. It retries after a retryable error or an uncertain
+// commit, and returns the last try.
+func (b *batch[T]) runTransaction(ctx context.Context, entries []*entry, attempts int) (*applyCall, error) {
 	for attempt := 1; ; attempt++ {
-		result, err := runOnce(ctx, in, db, e, handler)
-		switch {
-		case err == nil && result.Outcome == warifu.Rejected:
-			return result, &warifu.RejectedError{Stored: result.Stored}
-		case err == nil:
-			return result, nil
-		case !IsRetryable(err) && !isUncertainCommit(err):
-			return warifu.Result{}, err
-		case attempt >= in.cfg.Attempts:
-			return warifu.Result{}, fmt.Errorf("inbox: %w after %d attempts: %w", errGaveUp, attempt, err)
-		}
-		if tables.AwaitRetry(ctx, attempt) != nil {
-			return warifu.Result{}, fmt.Errorf("inbox: %w; last transaction error: %w", context.Cause(ctx), err)
+		a := &applyCall{in: b.in, entries: entries}
+		switch err := b.runOnce(ctx, a); {
+		case len(a.culprits) > 0, !IsRetryable(err) && !isUncertainCommit(err):
+			return a, err
+		case attempt >= attempts:
+			return a, fmt.Errorf("%w after %d attempts: %w", errGaveUp, attempt, err)
+		case tables.AwaitRetry(ctx, attempt) != nil:
+			return a, fmt.Errorf("%w; last transaction error: %w", context.Cause(ctx), err)
 		}
 	}
 }
 
-// runOnce applies the event in one transaction, and in a second if a rejection has rolled that
-// back. If the database uses synchronous replication, it then waits until a standby has the record.
-func runOnce[T any](ctx context.Context, in *Inbox, db sqltx.DB[T], e warifu.Event,
-	handler func(ctx context.Context, tx T) (warifu.Completion, error),
-) (result warifu.Result, err error) {
-	a := applyCall{in: in, event: &e}
-	err = transact(ctx, db, func(begun sqltx.Begun[T], revoke func()) (err error) {
-		a.tx, a.undo = begun.Tx, undoMethodFor(in.cfg.KeepRejectedWrites, begun.Tx.Dialect(), true)
-		result, err = a.apply(ctx, supervise(func(ctx context.Context) (warifu.Completion, error) { return handler(ctx, begun.Native) }, revoke))
+// runOnce makes one try. If the database uses synchronous replication, it then waits until a standby has the records.
+func (b *batch[T]) runOnce(ctx context.Context, a *applyCall) error {
+	var accepted [][]byte
+	err := transact(ctx, b.db, func(begun sqltx.Begun[T], revoke func()) error {
+		a.tx, a.undo = begun.Tx, b.in.undoMethod(begun.Tx.Dialect(), true, len(a.entries))
+		if err := a.apply(ctx, supervise(b.handler(begun.Native), revoke)); err != nil {
+			return err
+		}
+		if accepted = keysOf(slices.DeleteFunc(slices.Clone(a.entries), func(e *entry) bool { return !e.out.Accepted })); len(accepted) == 0 {
+			return errNothingToCommit
+		}
+		return nil
+	})
+	switch {
+	case err == errNothingToCommit: //nolint:errorlint // only this function returns it
+		return nil
+	case err != nil || !a.synchronous:
+		return err
+	}
+	return confirmReplication(ctx, b.db, func(ctx context.Context, tx sqltx.Tx) error {
+		locked, err := a.lock(ctx, tx, accepted)
+		if err == nil && len(locked) < len(accepted) {
+			return sql.ErrNoRows
+		}
 		return err
 	})
-	if rejection := a.rejection; rejection != nil {
-		err = transact(ctx, db, func(begun sqltx.Begun[T], _ func()) (err error) {
-			a = applyCall{in: in, tx: begun.Tx, event: &e, undo: undoNothing}
-			result, err = a.apply(ctx, func(context.Context) (warifu.Completion, error) { return *rejection, nil })
-			return err
-		})
-	}
-	if err == nil && a.synchronous {
-		err = confirmReplication(ctx, db, a.lock)
-	}
-	if err != nil {
-		return warifu.Result{}, fmt.Errorf("inbox: %w", err)
-	}
-	return result, nil
 }
+
+var errNothingToCommit = errors.New("no event was accepted")
 
 // confirmReplication waits until the synchronous standby has the record. Like the commit, it
 // ignores the caller's cancellation.

@@ -47,25 +47,29 @@ func DDL(dialect, tableName string) (string, error) {
 
 // statements holds the SQL for one dialect and table name.
 type statements struct {
-	insert, get, complete string
-	sweep, clock          string
-	sweepScan, lock       string // "" on SQLite
-	poison                string // fails on purpose, so that the transaction cannot commit; "" on SQLite
+	insert, get string
+	// complete is for one record. The planner would plan completeMany again on each call with a single row.
+	complete, completeMany    string
+	forbidCommit, allowCommit string // "" on SQLite
+	sweep, clock              string
+	sweepScan, lock           string // "" on SQLite
+	poison                    string // fails on purpose, so that the transaction cannot commit; "" on SQLite
 }
 
-func newStatements(d sqltx.Dialect, tableName string) statements {
+func newStatements(d sqltx.Dialect, tableName string) *statements {
 	dir := "sql/postgres/queries"
 	if d == sqltx.DialectSQLite {
 		dir = "sql/sqlite"
 	}
 	names := tableRenamer(tableName)
 	text := func(name string) string { return names.Replace(table.ReadStatement(path.Join(dir, name+".sql"))) }
-	s := statements{
-		insert: text("insert"), get: text("get"), complete: text("complete"),
+	s := &statements{
+		insert: text("insert"), get: text("get"), complete: text("complete"), completeMany: text("complete_many"),
 		sweep: text("sweep"), clock: text("clock"),
 	}
 	if d == sqltx.DialectPostgres {
 		s.poison, s.sweepScan, s.lock = text("poison"), text("sweep_scan"), text("lock.postgres")
+		s.forbidCommit, s.allowCommit = text("forbid_commit.postgres"), text("allow_commit.postgres")
 	}
 	return s
 }

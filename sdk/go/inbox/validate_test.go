@@ -36,11 +36,7 @@ func TestDigestsMatchIfAllSharedSchemesAgree(t *testing.T) {
 		{"schemes are case-sensitive", digests("A", "1"), digests("a", "1"), false},
 		{"bytes", digests("<&>\"", "\x00\xff"), digests("<&>\"", "\x00\xff"), true},
 	} {
-		text, err := encodeDigests(c.stored)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := digestsMatch(text, c.given); err != nil || got != c.want {
+		if got, err := digestsMatch(encodeDigests(c.stored), c.given); err != nil || got != c.want {
 			t.Errorf("%s: match = %t, %v, want %t", c.name, got, err, c.want)
 		}
 	}
@@ -132,13 +128,14 @@ func TestCheckCompletionNamesTheInvalidField(t *testing.T) {
 func TestCorruptOrMismatchedRecordIsNeverReplayed(t *testing.T) {
 	t.Parallel()
 	// The records have malformed digests, malformed metadata, and no outcome.
-	for _, r := range []record{{digests: "x", outcome: 1}, {digests: "{}", metadata: "x", outcome: 1}, {digests: "{}"}} {
-		if result, err := r.replay(nil); err == nil || result.Accepted {
+	succeeded := warifu.Stored{Outcome: warifu.Succeeded, Body: []byte("secret")}
+	for _, r := range []record{{digests: "x", stored: succeeded}, {digests: "{}", metadata: "x", stored: succeeded}, {digests: "{}"}} {
+		if result := r.replay(nil); result.Err == nil || result.Accepted {
 			t.Errorf("replay of %+v = %+v, want an error and not accepted", r, result)
 		}
 	}
-	conflict := record{digests: `{"a":"00"}`, outcome: 1, stored: warifu.Stored{Body: []byte("secret")}}
-	if result, err := conflict.replay(digests("a", "1")); !errors.Is(err, warifu.ErrMismatch) || result.Body != nil || strings.Contains(err.Error(), "secret") {
-		t.Errorf("replay with another digest = %+v, %v, want ErrMismatch without the stored body", result, err)
+	conflict := record{digests: `{"a":"00"}`, stored: succeeded}
+	if result := conflict.replay(digests("a", "1")); !errors.Is(result.Err, warifu.ErrMismatch) || result.Body != nil || strings.Contains(result.Err.Error(), "secret") {
+		t.Errorf("replay with another digest = %+v, want ErrMismatch without the stored body", result)
 	}
 }

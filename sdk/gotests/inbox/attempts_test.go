@@ -11,7 +11,7 @@ import (
 
 // sideRow has the consumer loop's crashes and retry schedule of an event.
 type sideRow interface {
-	Begin(ctx context.Context, gate *consumer.Gate) error
+	Begin(ctx context.Context, gates ...*consumer.Gate) error
 	Save(ctx context.Context, attempt int64, f *consumer.Failure) error
 	Withdraw(ctx context.Context) error
 	Delete(ctx context.Context) error

@@ -154,7 +154,7 @@ func bind[T any](s *stockDB, db sqltx.DB[T]) {
 		return testTx{tx.Tx, tx.Commit, tx.Rollback}, err
 	}
 	s.sideRow = func(in *inbox.Inbox, id string) sideRow {
-		return consumer.SideRow[T]{Inbox: in, DB: db, Consumer: "stock", EventID: id}
+		return consumer.SideRow(in, db, "stock", id)
 	}
 	s.run = func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error) {
 		if h == nil {

@@ -27,10 +27,11 @@ func TestNoStatementScansTheWholeTable(t *testing.T) {
 	exec(`INSERT INTO warifu_inbox (key_hash, tenant, consumer, event_id, digests, outcome, omitted, content_type, metadata, recorded_at, expires_at)
 SELECT sha256(n::TEXT::BYTEA), '', 'c', n::TEXT, '{}', 1, 0, '', '', now(), now() - n * INTERVAL '1 second' FROM generate_series(1, 30000) AS n`)
 	exec("ANALYZE warifu_inbox")
-	const key = `'\x00'`
+	const key, keys = `'\x00'`, "'{a,b}'"
 	for name, args := range map[string]string{
-		"insert": key + ", '', 'c', 'e', '{}', 1, now()", "get": key, "complete": key + ", 1, 0, '', '', NULL",
-		"sweep_scan": "3600000000, 500", "sweep": "3600000000, '{a,b}'", "lock.postgres": key,
+		"insert": key + ", '', 1, now(), true, '{c}', '{e}', '{d}'", "get": keys, "complete": key + ", 1, 0, '', '', NULL, 0",
+		"complete_many": key + ", '', 1, '{1,1}', '{0,0}', '{a,b}', '{a,b}', '{1,1}', '{0,0}'",
+		"sweep_scan":    "3600000000, 500", "sweep": "3600000000, " + keys, "lock.postgres": keys,
 	} {
 		exec("DEALLOCATE ALL")
 		exec("PREPARE it AS " + inbox.Statement(name))

@@ -3,14 +3,17 @@
 package attempts
 
 import (
+	"bytes"
 	"context"
 	"embed"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/inbox"
+	"github.com/warifu/warifu/sdk/go/internal/leases"
 	"github.com/warifu/warifu/sdk/go/internal/progress"
 	"github.com/warifu/warifu/sdk/go/internal/tables"
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -23,22 +26,22 @@ const suffix = "#attempts"
 //go:embed queries
 var files embed.FS
 
-// Row is the side row of one event. Each method has its own transaction. None retries a failed commit, which
+// Rows are the side rows of distinct events. Each method has its own transaction. None retries a failed commit, which
 // could count an attempt twice.
-type Row[T any] struct {
-	Inbox             *inbox.Inbox
-	DB                sqltx.DB[T]
-	Consumer, EventID string
+type Rows[T any] struct {
+	Inbox  *inbox.Inbox
+	DB     sqltx.DB[T]
+	Events []leases.Key
 }
 
-// Begin applies the gate. Unless that defers the attempt, the attempt counts as a crash until Save, Withdraw or Delete.
-func (r Row[T]) Begin(ctx context.Context, gate *progress.Claim) error {
-	return r.update(ctx, func(s *state, now int64) bool { return s.begin(gate, now) })
+// Begin applies each event's gate. Unless that defers the attempt, the attempt counts as a crash until Save, Withdraw or Delete.
+func (r Rows[T]) Begin(ctx context.Context, gates ...*progress.Claim) error {
+	return r.update(ctx, func(i int, s *state, now int64) bool { return s.begin(gates[i], now) })
 }
 
-// Join numbers an attempt that has failed without a call of Begin, so that Save can report it.
-func (r Row[T]) Join(ctx context.Context) (found progress.Progress, err error) {
-	err = r.update(ctx, func(s *state, now int64) bool {
+// Join numbers an attempt at the only event. It has failed without a call of Begin, and Save can then report it.
+func (r Rows[T]) Join(ctx context.Context) (found progress.Progress, err error) {
+	err = r.update(ctx, func(_ int, s *state, now int64) bool {
 		s.attempt++
 		found = s.progress(now)
 		return true
@@ -46,48 +49,86 @@ func (r Row[T]) Join(ctx context.Context) (found progress.Progress, err error) {
 	return found, err
 }
 
-// Save reports that the attempt with this number has failed.
-func (r Row[T]) Save(ctx context.Context, attempt int64, f *progress.Failure) error {
-	return r.update(ctx, func(s *state, now int64) bool { return s.fail(attempt, f, now) })
+// Save reports that the only event's attempt with this number has failed.
+func (r Rows[T]) Save(ctx context.Context, attempt int64, f *progress.Failure) error {
+	return r.update(ctx, func(_ int, s *state, now int64) bool { return s.fail(attempt, f, now) })
 }
 
-// Withdraw ends an attempt whose handler has not run.
-func (r Row[T]) Withdraw(ctx context.Context) error {
-	return r.update(ctx, func(s *state, _ int64) bool {
+// Withdraw ends attempts that have neither completed nor failed their events.
+func (r Rows[T]) Withdraw(ctx context.Context) error {
+	return r.update(ctx, func(_ int, s *state, _ int64) bool {
 		s.crashes--
 		return s.crashes >= 0
 	})
 }
 
-// Delete follows the event's completion.
-func (r Row[T]) Delete(ctx context.Context) error {
+// Delete follows the events' completion.
+func (r Rows[T]) Delete(ctx context.Context) error {
 	return r.transact(ctx, func(tx sqltx.Tx) (bool, error) {
-		_, err := tx.Exec(ctx, r.statement("delete", tx), r.key())
+		keys := r.keys()
+		if len(keys) > 1 { // a DELETE locks its rows in any order
+			if _, err := r.lock(ctx, tx, keys); err != nil {
+				return false, err
+			}
+		}
+		_, err := tx.Exec(ctx, r.statement("delete", tx), tables.InboxKeys(tx.Dialect(), keys))
 		return true, err
 	})
 }
 
-// update locks the row, and writes it if change returns true.
-func (r Row[T]) update(ctx context.Context, change func(s *state, now int64) bool) error {
-	// The inbox has not validated the event ID yet, so it may not be valid text.
-	id := strings.ToValidUTF8(strings.ReplaceAll(r.EventID, "\x00", "\uFFFD"), "\uFFFD")
+// update locks the rows, and writes those for which change returns true.
+func (r Rows[T]) update(ctx context.Context, change func(event int, s *state, now int64) bool) error {
 	return r.transact(ctx, func(tx sqltx.Tx) (bool, error) {
-		var crashes int64
-		var text string
-		row := tx.QueryRow(ctx, r.statement("lock", tx), r.key(), r.Inbox.Tenant(), r.Consumer+suffix, id, r.Inbox.Config().Retention.Microseconds())
-		if err := row.Scan(&crashes, &text); err != nil {
+		keys := r.keys()
+		states, err := r.lock(ctx, tx, keys)
+		if err != nil {
 			return false, err
 		}
-		s := decode(crashes, text)
-		if !change(&s, time.Now().UnixMilli()) {
+		var changed []byte
+		var crashes, texts []string
+		for i, key := range keys {
+			if s := states[string(key)]; change(i, &s, time.Now().UnixMilli()) {
+				changed, crashes, texts = append(changed, key...), append(crashes, strconv.FormatInt(s.crashes, 10)), append(texts, s.encode())
+			}
+		}
+		if changed == nil {
 			return false, nil
 		}
-		_, err := tx.Exec(ctx, r.statement("put", tx), r.key(), strconv.FormatInt(s.crashes, 10), s.encode())
+		_, err = tx.Exec(ctx, r.statement("put", tx), append([]any{changed}, tables.Rows(tx.Dialect(), crashes, texts)...)...)
 		return true, err
 	})
 }
 
-func (r Row[T]) transact(ctx context.Context, fn func(sqltx.Tx) (commit bool, err error)) error {
+// lock creates the rows that are missing, and returns all by their keys.
+func (r Rows[T]) lock(ctx context.Context, tx sqltx.Tx, keys [][]byte) (map[string]state, error) {
+	order := make([]int, len(keys))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int { return bytes.Compare(keys[a], keys[b]) })
+	var sorted []byte
+	var consumers, ids []string
+	for _, i := range order {
+		// The inbox has not validated the event ID yet, so it may not be valid text.
+		id := strings.ToValidUTF8(strings.ReplaceAll(r.Events[i].EventID, "\x00", "\uFFFD"), "\uFFFD")
+		sorted, consumers, ids = append(sorted, keys[i]...), append(consumers, r.Events[i].Consumer+suffix), append(ids, id)
+	}
+	args := append([]any{sorted, r.Inbox.Tenant(), r.Inbox.Config().Retention.Microseconds()}, tables.Rows(tx.Dialect(), consumers, ids)...)
+	states := make(map[string]state, len(keys))
+	return states, tables.Each(ctx, tx, r.statement("lock", tx), args, func(row sqltx.Row) error {
+		var key []byte
+		var crashes int64
+		var text string
+		err := row.Scan(&key, &crashes, &text)
+		states[string(key)] = decode(crashes, text)
+		return err
+	})
+}
+
+func (r Rows[T]) transact(ctx context.Context, fn func(sqltx.Tx) (commit bool, err error)) error {
+	if len(r.Events) == 0 {
+		return nil
+	}
 	for try := 1; ; try++ {
 		retry, err := r.transactOnce(ctx, fn)
 		if err == nil {
@@ -99,7 +140,7 @@ func (r Row[T]) transact(ctx context.Context, fn func(sqltx.Tx) (commit bool, er
 	}
 }
 
-func (r Row[T]) transactOnce(ctx context.Context, fn func(sqltx.Tx) (bool, error)) (retry bool, err error) {
+func (r Rows[T]) transactOnce(ctx context.Context, fn func(sqltx.Tx) (bool, error)) (retry bool, err error) {
 	begun, err := r.DB.Begin(ctx)
 	if err != nil {
 		return inbox.IsRetryable(err), err
@@ -112,9 +153,15 @@ func (r Row[T]) transactOnce(ctx context.Context, fn func(sqltx.Tx) (bool, error
 	return false, begun.Commit(ctx)
 }
 
-func (r Row[T]) key() []byte { return tables.InboxKey(r.Inbox.Tenant(), r.Consumer+suffix, r.EventID) }
+func (r Rows[T]) keys() [][]byte {
+	keys := make([][]byte, len(r.Events))
+	for i, e := range r.Events {
+		keys[i] = tables.InboxKey(r.Inbox.Tenant(), e.Consumer+suffix, e.EventID)
+	}
+	return keys
+}
 
-func (r Row[T]) statement(name string, tx sqltx.Tx) string {
+func (r Rows[T]) statement(name string, tx sqltx.Tx) string {
 	if tx.Dialect() == sqltx.DialectSQLite {
 		name += ".sqlite"
 	}

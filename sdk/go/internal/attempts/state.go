@@ -74,6 +74,9 @@ func (s *state) encode() string {
 func decode(crashes int64, text string) state {
 	s := state{crashes: max(crashes, 0)}
 	numbers, note, _ := strings.Cut(text, " ")
+	if text == "" { // a new row
+		return s
+	}
 	if _, err := fmt.Sscanf(numbers, "%d.%d.%d.%d", &s.attempt, &s.reported, &s.at, &s.notBefore); err != nil {
 		return state{crashes: s.crashes}
 	}

@@ -39,7 +39,7 @@ func (m *machine) claimThrough(gate Gate) {
 		m.giveUp()
 		return
 	}
-	claim := Effect{Kind: Claim, Gate: gate, Isolation: m.isolation(gate), FailClosed: m.mustFailClosed(), Counted: m.mayHaveProgress()}
+	claim := Effect{Kind: Claim, Gate: gate, Isolation: m.isolation(gate), FailClosed: m.mustFailClosed(), Counted: m.MayHaveProgress(m.in.Fresh)}
 	if claim.Isolation >= Alone {
 		m.signal(LogRunsAlone)
 	}
@@ -54,10 +54,17 @@ func (m *machine) mustFailClosed() bool {
 	return m.early() && m.Schedule.OnRecord || m.crashes > 1 || m.lastTry
 }
 
-// mayHaveProgress reports whether the event may have failed or crashed before. Some brokers do not count deliveries.
-func (m *machine) mayHaveProgress() bool {
-	redelivered := m.Origin != Source || m.Count > 1 || m.Count == 0 && m.in.Fresh
-	return redelivered || m.Ran || m.Attempt > 0 || m.crashes > 0
+// MayHaveProgress reports whether the event may have failed or crashed before. Some brokers do not count
+// deliveries. fresh is Situation.Fresh.
+func (s *State) MayHaveProgress(fresh bool) bool {
+	redelivered := s.Origin != Source || s.Count > 1 || s.Count == 0 && fresh
+	return redelivered || s.Ran || s.Attempt > 0 || s.crashes > 0
+}
+
+// MayRunAhead reports whether the delivery waits for its turn, and would then make a claim with the zero [Gate].
+// A batch that keeps the order by itself may run its event earlier.
+func (s *State) MayRunAhead() bool {
+	return s.Phase == Queued && s.identity == Identified && s.Origin == Source && s.Schedule.Next.IsZero()
 }
 
 // poll waits for another attempt, or for Warifu while other messages may run unprotected.

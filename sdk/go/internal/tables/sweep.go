@@ -2,8 +2,6 @@ package tables
 
 import (
 	"context"
-	"encoding/hex"
-	"strings"
 	"time"
 
 	"github.com/warifu/warifu/sdk/go/sqltx"
@@ -30,38 +28,14 @@ func SweepBatch[K Key](ctx context.Context, db sqltx.Tx, scanSQL, deleteSQL stri
 		deleted, err = db.Exec(ctx, deleteSQL, age.Microseconds(), int64(limit))
 		return deleted, deleted, err
 	}
-	rows, err := db.Query(ctx, scanSQL, age.Microseconds(), int64(limit))
-	if err != nil {
-		return 0, 0, err
-	}
-	defer rows.Close()
 	var keys []K
-	for rows.Next() {
-		var key K
-		if err := rows.Scan(&key); err != nil {
-			return 0, 0, err
-		}
-		keys = append(keys, key)
-	}
-	rows.Close()
-	if err := rows.Err(); err != nil || len(keys) == 0 {
+	err = Each(ctx, db, scanSQL, []any{age.Microseconds(), int64(limit)}, func(row sqltx.Row) error {
+		keys = append(keys, *new(K))
+		return row.Scan(&keys[len(keys)-1])
+	})
+	if err != nil || len(keys) == 0 {
 		return 0, 0, err
 	}
 	deleted, err = db.Exec(ctx, deleteSQL, age.Microseconds(), Array(keys))
 	return int64(len(keys)), deleted, err
-}
-
-var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
-
-// Array returns an array parameter in text form. Not every driver accepts a slice.
-func Array[K Key](keys []K) string {
-	quoted := make([]string, len(keys))
-	for i, key := range keys {
-		text := string(key)
-		if raw, ok := any(key).([]byte); ok {
-			text = `\x` + hex.EncodeToString(raw)
-		}
-		quoted[i] = `"` + arrayEscapes.Replace(text) + `"`
-	}
-	return "{" + strings.Join(quoted, ",") + "}"
 }

@@ -1,2 +1,2 @@
--- Deletes the side row of a completed event.
-DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA
+-- Deletes the side rows of completed events.
+DELETE FROM warifu_inbox WHERE key_hash = ANY ($1::BYTEA[])

@@ -1,2 +1,4 @@
--- Writes a locked side row.
-UPDATE warifu_inbox SET metadata = $2::TEXT, content_type = $3::TEXT WHERE key_hash = $1::BYTEA
+-- Writes locked side rows.
+UPDATE warifu_inbox AS i SET metadata = e.crashes, content_type = e.state
+FROM unnest($2::TEXT[], $3::TEXT[]) WITH ORDINALITY AS e (crashes, state, n)
+WHERE i.key_hash = substring($1::BYTEA, (32 * e.n - 31)::INT4, 32)

@@ -1,2 +1,3 @@
--- Writes a locked side row.
-UPDATE warifu_inbox SET metadata = ?2, content_type = ?3 WHERE key_hash = ?1
+-- Writes locked side rows.
+UPDATE warifu_inbox SET metadata = e.value ->> 0, content_type = e.value ->> 1
+FROM json_each(?2) AS e WHERE key_hash = substr(?1, 32 * e.key + 1, 32)

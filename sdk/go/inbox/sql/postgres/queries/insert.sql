@@ -1,11 +1,15 @@
--- Claims the event. It waits for a concurrent transaction with the same key, and returns
--- no row if that transaction commits.
--- $7 is the application's time, so that a database clock that is behind cannot shorten the retention.
+-- Claims the events. It waits for a concurrent transaction with one of the keys, and returns
+-- no row for that key if the transaction commits. $1 holds the keys, 32 bytes each. They are
+-- inserted in order, so that overlapping batches do not deadlock.
+-- $4 is the application's time, so that a database clock that is behind cannot shorten the retention.
+-- With $5, PostgreSQL records the events as succeeded at once. See forbid_commit.postgres.sql.
 INSERT INTO warifu_inbox (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
-VALUES (
-  $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
-  0, 0, '', '', now(), greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
+SELECT substring($1::BYTEA, (32 * e.n - 31)::INT4, 32), $2::TEXT, e.consumer, e.event_id, e.digests,
+  (SELECT CASE WHEN $5::BOOL AND version() LIKE 'PostgreSQL%' THEN 1 ELSE 0 END), 0, '', '', now(),
+  (SELECT greatest(now(), $4::TIMESTAMPTZ) + $3::INT8 * INTERVAL '1 microsecond')
+FROM unnest($6::TEXT[], $7::TEXT[], $8::TEXT[]) WITH ORDINALITY AS e (consumer, event_id, digests, n)
+ORDER BY e.n
 ON CONFLICT (key_hash) DO NOTHING
-RETURNING recorded_at, coalesce(current_setting('synchronous_standby_names', true), '') <> ''
+RETURNING key_hash, outcome, recorded_at, (SELECT coalesce(current_setting('synchronous_standby_names', true), '') <> '')
