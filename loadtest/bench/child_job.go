@@ -46,6 +46,8 @@ type job struct {
 	Keys int
 	// Steps is the number of steps of each event.
 	Steps int
+	// Ledger is the URL of the database in which batches have their effect. Keys is then the size of a batch.
+	Ledger string
 	// NoFilter turns the store's Bloom filter off.
 	NoFilter bool
 	// Workload applies to jobs that claim and complete. If TenantKeys is set, their clients use
@@ -122,6 +124,10 @@ var roles = map[string]func(context.Context, *job) (measure.Sample, error){
 	"retained":       measureInserts,
 	roleSteps:        measureSteps,
 	roleNested:       measureSteps,
+	roleInboxBatch:   measureBatches,
+	rolePlainInsert:  measureBatches,
+	roleDoBatch:      measureBatches,
+	roleDoEach:       measureBatches,
 	roleFromStart:    measureSDKFromStart,
 	roleNodeClaim:    nodeClaims("warifu"),
 	roleNodeRedis:    nodeClaims("redis"),

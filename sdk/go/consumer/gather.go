@@ -15,8 +15,11 @@ import (
 // A batch is a set of attempts that share one handler slot. They gather before they claim, so no lease is held
 // while a batch fills. Each then calls the handler as usual, and those whose events must run meet in a bulk.Group.
 
-// fillInterval is how often an open batch checks whether it should wait any longer.
-const fillInterval = 2 * time.Millisecond
+// An open batch checks whether it should wait any longer, at first every fillInterval, and then after this fraction of its age.
+const (
+	fillInterval = 2 * time.Millisecond
+	fillSlowdown = 8
+)
 
 // Item is a message that a batch handler must process. Report on it with Complete or Fail. Its Index is
 // its position among the items.
@@ -154,24 +157,32 @@ func (l *loop) serveBatch(b *gathering) {
 }
 
 func (l *loop) awaitFill(b *gathering) {
-	ticker := time.NewTicker(fillInterval)
-	defer ticker.Stop()
-	for ready := false; !ready; ready = l.isReady(b) {
+	timer := time.NewTimer(fillInterval)
+	defer timer.Stop()
+	for opened := time.Now(); ; {
 		select {
 		case <-b.full:
 			return
 		case <-l.stopping.Done():
 			return
-		case <-ticker.C:
+		case <-timer.C:
 		}
+		left := l.untilReady(b)
+		if left <= 0 {
+			return
+		}
+		timer.Reset(min(left, max(fillInterval, time.Since(opened)/fillSlowdown)))
 	}
 }
 
-// isReady also counts the messages that wait behind the batch's own, because those cannot join it by themselves.
-func (l *loop) isReady(b *gathering) bool {
+// untilReady also counts the messages that wait behind the batch's own, because those cannot join it by themselves.
+func (l *loop) untilReady(b *gathering) time.Duration {
 	l.batches.mu.Lock()
 	defer l.batches.mu.Unlock()
-	return !time.Now().Before(b.dueAt) || l.subscribers[0].window.countWithFollowers(b.jobs) >= l.cfg.BatchSize
+	if l.subscribers[0].window.countWithFollowers(b.jobs) >= l.cfg.BatchSize {
+		return 0
+	}
+	return time.Until(b.dueAt)
 }
 
 // enterSlot takes a handler slot and the isolation locks. A stop does not interrupt it, but the end of the drain does.

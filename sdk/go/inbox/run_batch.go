@@ -105,7 +105,7 @@ func (b *batch[T]) run(ctx context.Context, entries []*entry, attempts int) {
 			b.run(ctx, entries[:half], attempts)
 			b.run(ctx, entries[half:], attempts)
 			return
-		case len(entries) > 1:
+		case len(entries) > 1, len(b.entries) > 1 && !a.ran:
 			for _, e := range entries {
 				e.fail(&bulk.SharedError{Err: err, Ran: e.ran})
 			}

@@ -44,6 +44,7 @@ type stockDB struct {
 	begin    func(ctx context.Context) (testTx, error)
 	pool     sqltx.Tx
 	run      func(ctx context.Context, in *inbox.Inbox, e warifu.Event, h handler) (warifu.Result, error)
+	runBatch func(ctx context.Context, in *inbox.Inbox, events []warifu.Event, h batchHandler) []warifu.BatchResult
 	conn     func(ctx context.Context) (tx sqltx.Tx, release func(), err error)
 	sideRow  func(in *inbox.Inbox, id string) sideRow
 	close    func()
@@ -54,6 +55,8 @@ type stockDB struct {
 type dbLocation struct{ Backend, URL string }
 
 type handler func(ctx context.Context, tx sqltx.Tx) (warifu.Completion, error)
+
+type batchHandler func(ctx context.Context, items []warifu.Item, tx sqltx.Tx) error
 
 // testTx is a transaction of any driver.
 type testTx struct {
@@ -109,7 +112,7 @@ func (p dbLocation) openPool(ctx context.Context, size int, fatal func(...any)) 
 		bind(s, sqltx.PostgresSQLDB(db, nil))
 		s.conn = connOf(db, sqltx.PostgresSQL)
 	case "sqlite":
-		db := openSQL("sqlite", p.URL+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(2000)", fatal)
+		db := openSQL("sqlite", p.URL+"?_pragma=journal_mode(wal)&_pragma=foreign_keys(1)&_pragma=busy_timeout(2000)", fatal)
 		db.SetMaxOpenConns(size)
 		s.close, s.pool = func() { _ = db.Close() }, sqltx.SQLite(db)
 		bind(s, sqltx.SQLiteDB(db))
@@ -161,17 +164,24 @@ func bind[T any](s *stockDB, db sqltx.DB[T]) {
 			return inbox.Run(ctx, in, db, e, nil)
 		}
 		return inbox.Run(ctx, in, db, e, func(ctx context.Context, tx T) (warifu.Completion, error) {
-			switch tx := any(tx).(type) {
-			case pgx.Tx:
-				return h(ctx, sqltx.Postgres(tx))
-			case *sql.Tx:
-				return h(ctx, sqltx.PostgresSQL(tx))
-			case *sql.Conn:
-				return h(ctx, sqltx.SQLite(tx))
-			}
-			return warifu.Completion{}, fmt.Errorf("a transaction of type %T", tx)
+			return h(ctx, wrapTx(tx))
 		})
 	}
+	s.runBatch = func(ctx context.Context, in *inbox.Inbox, events []warifu.Event, h batchHandler) []warifu.BatchResult {
+		return inbox.RunBatch(ctx, in, db, events, func(ctx context.Context, items []warifu.Item, tx T) error { return h(ctx, items, wrapTx(tx)) })
+	}
+}
+
+func wrapTx(tx any) sqltx.Tx {
+	switch tx := tx.(type) {
+	case pgx.Tx:
+		return sqltx.Postgres(tx)
+	case *sql.Tx:
+		return sqltx.PostgresSQL(tx)
+	case *sql.Conn:
+		return sqltx.SQLite(tx)
+	}
+	panic(fmt.Sprintf("a transaction of type %T", tx))
 }
 
 func (s *stockDB) newInbox(t testing.TB, change func(*inbox.Config)) *inbox.Inbox {
