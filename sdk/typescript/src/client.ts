@@ -1,6 +1,7 @@
 /**
  * The public client. A call passes down through these folders:
  *
+ * - `batch-call/` runs one handler for many calls of `do`.
  * - `do/` runs the handler, renews its lease and stores its completion.
  * - `steps/` replays and saves the handler's steps.
  * - `claim/` routes each call of a claim to the server or the journal.
@@ -10,6 +11,7 @@
  * - `transport/` encodes and sends requests, and validates responses.
  */
 
+import type { BatchHandler, BatchOptions, BatchResult } from "./api/batch.js";
 import type { CallOptions, ClaimOptions, Doer, Handler } from "./api/call.js";
 import type { Claim, Completion, EventRecord, Grant, ProtectedGrant, Result, WarifuEvent } from "./api/event.js";
 import type { Observing } from "./api/observing.js";
@@ -17,6 +19,7 @@ import { type ClientOptions, configOf } from "./api/options.js";
 import type { Policy } from "./api/policy.js";
 import { loopCallOf, type Save } from "./api/progress.js";
 import type { UnprotectedStats } from "./api/settlement.js";
+import { doBatch } from "./batch-call/do-batch.js";
 import { CallGate } from "./claim/call-gate.js";
 import { ClaimLifecycle, releaseTimeoutMs } from "./claim/lifecycle.js";
 import { type DoContext, runGranted, runUnprotected } from "./do/do.js";
@@ -168,6 +171,18 @@ export class Client implements Doer, AsyncDisposable {
     // Check before claiming. Otherwise the unused grant would block the event until its lease expires.
     if (typeof handler !== "function") return Promise.reject(invalid("do", "handler", "a function").error());
     return this.#gate.call("do", options, (scope) => this.#runner.traced(scope, "do", event.consumer, claimAndRun));
+  }
+
+  /**
+   * Like `do` for many events, with one run of the handler for those that are granted. It returns a result for each event,
+   * in order, which is FAILED where `do` would throw. Pass each to `disposition`. A later copy of an event, or a later
+   * event with the same `orderKey`, is claimed once the earlier one has ended. A crash during a run leaves the outcomes
+   * of all its events unknown.
+   *
+   * @throws WarifuError of kind INVALID, only for unusable arguments.
+   */
+  doBatch<E extends WarifuEvent>(events: readonly E[], handler: BatchHandler<E>, options?: BatchOptions): Promise<BatchResult[]> {
+    return doBatch(this, events, handler, options);
   }
 
   /**

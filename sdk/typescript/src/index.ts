@@ -21,6 +21,9 @@
  */
 
 export type { Transport } from "@connectrpc/connect";
+export { BatchError } from "./api/batch.js";
+export type { BatchErrorCode, BatchHandler, BatchItem, BatchOptions, BatchResult } from "./api/batch.js";
+export type { Failed, GrantedItem, ItemReporter } from "./api/batch.js";
 export type { CallOptions, ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery } from "./api/call.js";
 export type { StepDoubt, StepLookupResult, StepRecovery } from "./api/call.js";
 export { Client, createClient } from "./client.js";

@@ -1,6 +1,7 @@
 /** Maps a decision or an error to an action on the broker message. */
 
 import { findCause } from "../do/handler-error.js";
+import type { Failed } from "./batch.js";
 import { type ErrorKind, WarifuError } from "./error.js";
 import type { Claim, Result } from "./event.js";
 
@@ -50,9 +51,9 @@ const byKind: Partial<Record<ErrorKind, Rule>> = {
 /**
  * Returns the action for a message after `claim`, `record` or `do` has returned. For a claim that is GRANTED or
  * UNPROTECTED, the action is KEEP. Ack that message once the server has confirmed the completion, or once the
- * unprotected effect has finished.
+ * unprotected effect has finished. It also takes each result of a batch call.
  */
-export function disposition(answer: Claim | Result, spread = Math.random()): Action {
+export function disposition(answer: Claim | Result | Failed, spread = Math.random()): Action {
   if (answer.accepted) return { kind: "ACK" };
   switch (answer.decision) {
     case "GRANTED":
@@ -67,6 +68,8 @@ export function disposition(answer: Claim | Result, spread = Math.random()): Act
     case "MISMATCH":
     case "TOO_OLD":
       return action(deadLetter, 0, spread);
+    case "FAILED":
+      return dispositionOf(answer.error, spread);
     default: // an invalid decision from an untyped caller
       answer satisfies never;
       return action(nack, 0, spread);

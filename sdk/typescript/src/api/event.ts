@@ -25,6 +25,11 @@ export interface WarifuEvent {
   readonly redeliveryWindowMs?: number | undefined;
   /** What operators see besides the ID. */
   readonly description?: Description | undefined;
+  /**
+   * In a batch, events with the same key take effect in the order of the list. Events without one, or with an empty one,
+   * are independent. Only the batch calls read it, and it is never sent or stored.
+   */
+  readonly orderKey?: string | undefined;
 }
 
 /**

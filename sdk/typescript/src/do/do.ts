@@ -15,6 +15,7 @@ import { type Try, Failure, notAppliedError } from "../transport/errors.js";
 import type { PreparedCompletion } from "../transport/request.js";
 import { RejectError, completionFrom, findMark, scopeError } from "./handler-error.js";
 import { LeaseRenewer } from "./lease-renewal.js";
+import { renewalGroupOf } from "./renewal-group.js";
 import { sanitizeCompletion } from "../transport/sanitize-completion.js";
 
 /** The minimum time allowed for a completion, even if its lease has expired. */
@@ -78,7 +79,7 @@ export async function runGranted(
   options: ClaimOptions | undefined,
   handler: Handler,
 ): Promise<Applied> {
-  const renewer = new LeaseRenewer(context, grant, options?.leaseMs, scope.signal, options?.renewUntilMs);
+  const renewer = new LeaseRenewer(context, grant, options?.leaseMs, scope.signal, options?.renewUntilMs, renewalGroupOf(options));
   if (renewer.signal.aborted) {
     // The grant arrived too late to start the handler.
     await renewer.stop();

@@ -7,6 +7,7 @@ import { checkOnRead, forwardAbort, stopChecking } from "../runtime/abort.js";
 import { type Scope, unbounded } from "../runtime/call-scope.js";
 import { alarm, leaseClock, sleep } from "../runtime/clock.js";
 import { type Try, Failure } from "../transport/errors.js";
+import type { RenewalGroup } from "./renewal-group.js";
 
 /** A renewal is sent after a third of the remaining lease, with 20% jitter. */
 const renewalDivisor = 3;
@@ -53,6 +54,7 @@ export class LeaseRenewer {
     leaseMs: number | undefined,
     outer: AbortSignal | undefined,
     untilMs = Infinity,
+    group?: RenewalGroup,
   ) {
     this.#client = client;
     this.#leaseMs = leaseMs;
@@ -66,10 +68,11 @@ export class LeaseRenewer {
     if (!(leftMs > this.#marginMs)) this.#lose();
     else {
       const firstMs = renewalDelay(leftMs);
-      this.#stopAlarm = alarm(nowMs + Math.min(firstMs, leftMs - this.#marginMs), () => {
-        if (firstMs >= leftMs - this.#marginMs) this.#lose();
-        else this.#renewing = this.#renew(firstMs, untilMs);
-      });
+      const renew = (): void => {
+        this.#renewing = this.#renew(firstMs, untilMs, group);
+      };
+      if (firstMs >= leftMs - this.#marginMs) this.#watchExpiry();
+      else this.#stopAlarm = group?.alarm(nowMs + firstMs, renew) ?? alarm(nowMs + firstMs, renew);
     }
     // Reading `outer` lets it check its own clock. If not even the renewal's timer has run, the event loop is blocked.
     checkOnRead(this.signal, () => {
@@ -145,7 +148,7 @@ export class LeaseRenewer {
   }
 
   /** Runs the renewal loop. A STALE error means that the lease is lost. Other failures are retried at the next interval. */
-  async #renew(firstMs: number, untilMs: number): Promise<void> {
+  async #renew(firstMs: number, untilMs: number, group: RenewalGroup | undefined): Promise<void> {
     const { signal } = (this.#renewals = new AbortController());
     let nextMs = firstMs;
     this.#watchExpiry();
@@ -173,7 +176,7 @@ export class LeaseRenewer {
         this.#client.runner.config.logger.warn("warifu: lease renewal failed", fields);
       }
       nextMs = renewalDelay(this.#current.leaseUntilMs - leaseClock());
-    } while (await sleep(nextMs, signal, true));
+    } while (await (group?.sleep(nextMs, signal) ?? sleep(nextMs, signal, true)));
   }
 }
 

@@ -16,6 +16,11 @@ export function brand(type: { readonly prototype: object }, name: string): void 
   });
 }
 
+/** Like `instanceof`, for a branded class that the caller cannot import. */
+export function hasBrand(value: object, name: string): boolean {
+  return Symbol.for(`warifu.${name}`) in value;
+}
+
 /** Reports whether the value is an instance of the branded class itself, and not of a subclass. */
 export function isDirectInstance(value: object, name: string): boolean {
   // Callers pass instances, which have a prototype.
