@@ -39,6 +39,8 @@
  */
 
 export type { InboxHandler, InboxResult } from "./pg/apply.js";
+export type { InboxBatchResult, InboxFailed } from "./pg/batch-state.js";
+export type { InboxBatchHandler } from "./pg/run-batch.js";
 export type { Answer, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./pg/driver.js";
 export type { InboxConfig } from "./pg/config.js";
 export type { DatabaseInbox, DeliveryOptions, Inbox } from "./pg/inbox.js";

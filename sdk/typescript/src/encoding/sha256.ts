@@ -28,7 +28,9 @@ computeConstants();
 
 /** Returns the digest of `data` in lower-case hexadecimal. */
 export function sha256Hex(data: Uint8Array): string {
-  const hash = createSha256();
+  const native = nodeCrypto();
+  if (native !== undefined) return native.hash("sha256", data, "hex");
+  const hash = new Sha256();
   hash.update(data);
   return hash.end();
 }
@@ -41,12 +43,16 @@ export interface Hash {
 
 interface NodeCrypto {
   createHash(algorithm: string): { update(bytes: Uint8Array): unknown; digest(encoding: "hex"): string };
+  hash(algorithm: string, data: Uint8Array, encoding: "hex"): string;
+}
+
+function nodeCrypto(): NodeCrypto | undefined {
+  return builtinLoader()?.("node:crypto") as NodeCrypto | undefined; // the loader is untyped
 }
 
 /** Uses Node's implementation where it exists. The portable one blocks the event loop far longer on a large response. */
 export function createSha256(): Hash {
-  // The loader is untyped.
-  const hash = (builtinLoader()?.("node:crypto") as NodeCrypto | undefined)?.createHash("sha256");
+  const hash = nodeCrypto()?.createHash("sha256");
   return hash === undefined ? new Sha256() : { update: (bytes) => void hash.update(bytes), end: () => hash.digest("hex") };
 }
 

@@ -1,20 +1,13 @@
-/** Runs an event's handler and writes its inbox record, both inside an open transaction. */
+/** Applies a single event inside an open transaction. */
 
-import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld, WarifuEvent } from "../api/event.js";
+import type { Applied, Completion, Duplicate, InDoubt, Mismatch, TooOld } from "../api/event.js";
 import { RejectError, RetryableError, findMark, scopeError, throwIfError } from "../do/handler-error.js";
-import type { Answer, QueryFn, TransactionClient } from "./driver.js";
-import { withTimeout } from "./deadline.js";
-import { clockToleranceMs, isTooOldByBoth } from "./clock.js";
-import type { Settings } from "./config.js";
-import { sweepGraceMs, microseconds } from "./config.js";
-import { TransactionControlError, withoutTransactionControl } from "./transaction-control.js";
-import { encodeDigests, keyHash } from "./columns.js";
-import { checkCompletion, checkEvent, invalid } from "./validate.js";
-import { undoTimeoutMs } from "./commit-guard.js";
-import { completionValues, dateOf, rowReader, notAccepted, replay, storedOf } from "./record.js";
-import { RollBack } from "./rejection.js";
-import { classifyHandlerError, sqlState } from "./retry.js";
+import type { Decision, Entry } from "./admission.js";
+import { type HandlerRun, applyEvents } from "./apply-events.js";
 import { savepoint } from "./queries.js";
+import { RollBack } from "./rejection.js";
+import type { Session } from "./session.js";
+import { checkCompletion, invalid } from "./validate.js";
 
 /**
  * The result of applying an event. Switch on `decision`, and acknowledge the message if `accepted` is true.
@@ -54,149 +47,35 @@ export type InboxResult = Applied | Duplicate | Mismatch | TooOld | InDoubt;
 // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a handler need not return anything
 export type InboxHandler<C> = (tx: C, signal: AbortSignal) => Completion | void | Promise<Completion | void>;
 
-export interface ApplyCall<C> {
-  readonly settings: Settings;
-  readonly tenant: string;
-  readonly tx: C & TransactionClient;
-  /** Runs a statement in the transaction. Throws if the caller's signal has aborted. */
-  readonly query: QueryFn;
-  /** Whether the driver reports that the transaction has ended. */
-  readonly ended: () => boolean;
-  /** Prevents the event's writes from being committed. `inSavepoint` means that the handler's savepoint still exists. */
-  readonly undo: (inSavepoint: boolean) => Promise<void>;
-  /**
-   * Set if nothing can be rolled back but a savepoint around the handler. It is called after a rejection has rolled back
-   * to that savepoint, and may throw. Without it, a rejection throws `RollBack`.
-   */
-  readonly onRollbackToSavepoint?: () => void;
-  /** Called when the database turns out to have a synchronous standby. */
-  readonly onStandby?: () => void;
-  readonly event: WarifuEvent;
-  readonly handler: InboxHandler<C>;
-  readonly signal: AbortSignal;
-}
-
-/** How often to try inserting the record. Another try is needed if a conflicting record is deleted before it can be read. */
-const insertTries = 3;
-
-/** Validates the arguments before any statement runs. */
-export function checkCall(event: WarifuEvent, handler: unknown): void {
-  checkEvent(event);
+export function checkHandler(handler: unknown): void {
   if (typeof handler !== "function") throw invalid("handler", "a function"); // JavaScript callers can pass any value
 }
 
-function noteStandby<C>(call: ApplyCall<C>, row: unknown): boolean {
-  const synchronous = rowReader(row)("synchronous") === "true";
-  if (synchronous) call.onStandby?.();
-  return synchronous;
-}
-
-/** Runs the handler if the event is new, and otherwise returns the decision for its record. */
-export async function applyEvent<C>(call: ApplyCall<C>): Promise<InboxResult> {
-  const key = await keyHash(call.tenant, call.event);
-  for (let i = 0; i < insertTries; i++) {
-    const result = await runIfNew(call, key);
-    if (result !== undefined) return result;
-    const { rows } = await call.query(call.settings.statements.get, [key]);
-    if (rows.length === 0) continue;
-    // The record may not be replicated yet. Locking it makes this transaction's commit wait until the standby has it.
-    if (noteStandby(call, rows[0]) && (await call.query(call.settings.statements.lock, [key])).rows.length === 0) continue;
-    return replay(rows[0], call.event);
-  }
-  // The SQLSTATE of a serialization failure, so that the caller's retry logic recognizes the error.
-  throw Object.assign(new Error("inbox: the record was deleted concurrently; retry the transaction"), { code: "40001" });
-}
-
-/** Inserts the record and runs the handler, or returns undefined if the record exists. An error undoes the writes. */
-async function runIfNew<C>(call: ApplyCall<C>, key: Uint8Array): Promise<Applied | TooOld | undefined> {
-  const effect = { savepoint: false };
-  try {
-    const { settings, event } = call;
-    const { rows } = await insert(call, key, call.query);
-    if (rows.length === 0) return undefined;
-    noteStandby(call, rows[0]);
-    const now = dateOf(rowReader(rows[0])("recorded_ms"));
-    if (isTooOldByBoth(event.time, now, new Date(), settings.retentionMs + sweepGraceMs)) {
-      const { rowCount } = await call.query(settings.statements.forget, [key]);
-      if (rowCount !== 1) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
-      return { decision: "TOO_OLD", ...notAccepted };
-    }
-    return await runHandler(call, key, now, effect).catch(async (error: unknown) => {
-      if (!(error instanceof TransactionControlError)) await markInDoubtIfTxEnded(call, key, now);
-      throw error;
-    });
-  } catch (error) {
-    try {
-      await call.undo(effect.savepoint);
-    } catch (undoError) {
-      throw new AggregateError([error, undoError], String(undoError instanceof Error ? undoError.message : undoError));
-    }
-    throw error;
-  }
-}
-
-function insert<C>({ settings, tenant, event }: ApplyCall<C>, key: Uint8Array, query: QueryFn): Promise<Answer> {
-  const digests = encodeDigests(event.digests ?? []);
-  const earliest = new Date(Date.now() - clockToleranceMs).toISOString();
-  const retention = microseconds(settings.retentionMs);
-  return query(settings.statements.insert, [key, tenant, event.consumer, event.id, digests, retention, earliest]);
-}
-
-/**
- * Puts the event in doubt, by inserting a record without an outcome, if the handler ended the transaction. The proxy
- * `tx` blocks COMMIT and ROLLBACK, but a handler can still send them on the underlying connection.
- */
-async function markInDoubtIfTxEnded<C>(call: ApplyCall<C>, key: Uint8Array, began: Date): Promise<void> {
-  const query: QueryFn = (text, values) => withTimeout(call.tx.query(text, values), undoTimeoutMs, "put the event in doubt");
-  if (!call.ended()) {
-    if (call.tx.getTransactionStatus !== undefined || call.signal.aborted) return;
-    // now() is constant within a transaction, so a different time means that the transaction has ended.
-    const now = await query(call.settings.statements.clock).then(({ rows }) => dateOf(rowReader(rows[0])("now_ms")), () => began);
-    if (now.getTime() === began.getTime()) return;
-    await query("ROLLBACK"); // the handler may have begun another transaction
-  }
-  await insert(call, key, query);
-}
-
-/** `effect.savepoint` is true while the savepoint around the handler exists. */
-async function runHandler<C>(call: ApplyCall<C>, key: Uint8Array, now: Date, effect: { savepoint: boolean }): Promise<Applied> {
-  const { statements, keepRejectedWrites, maxBody } = call.settings;
-  if (!keepRejectedWrites && call.onRollbackToSavepoint !== undefined) {
-    await call.query(savepoint.set);
-    effect.savepoint = true;
-  }
-  const handling = withoutTransactionControl(call.tx, (tx) => callHandler(call, tx));
-  const { result: done, check } = await handling.catch(async (error: unknown) => {
-    await classifyHandlerError(error, () => withTimeout(call.tx.query(statements.clock), undoTimeoutMs, "check the connection"));
-    throw error;
+/** Runs the handler if the event is new. `resultOf` unpacks the decision. */
+export function applyEvent(session: Session, entry: Entry, handler: InboxHandler<object>): Promise<Map<Entry, Decision>> {
+  return applyEvents(session, [entry], async (_, run) => {
+    const done = await run.call((tx, signal) => callHandler(handler, tx, signal));
+    checkCompletion(done);
+    if (done.outcome === "REJECTED" && !session.settings.keepRejectedWrites) await undoRejected(session, run, done);
+    return [done];
   });
-  if (call.ended()) throw new Error("inbox: the handler ended the transaction; its effect may be partly committed");
-  checkCompletion(done);
-  if (done.outcome === "REJECTED" && !keepRejectedWrites) await undoRejected(call, done);
-  if (effect.savepoint) await call.query(savepoint.release);
-  effect.savepoint = false;
-  const stored = storedOf(done, maxBody, now);
-  const { rowCount } = await call.query(statements.complete, [key, ...completionValues(stored)]);
-  check(); // throws if a query that the handler did not await has used `tx` in the meantime
-  if (rowCount !== 1) {
-    throw new Error(
-      "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint",
-    );
-  }
-  return { decision: "GRANTED", accepted: true, stored, expiresAt: undefined };
 }
 
-async function undoRejected<C>(call: ApplyCall<C>, rejection: Completion): Promise<void> {
-  if (call.onRollbackToSavepoint !== undefined) {
-    await call.query(savepoint.undo);
-    call.onRollbackToSavepoint();
-    return;
+/** Returns the decision of `applyEvent`, or throws its failure. */
+export function resultOf(decisions: ReadonlyMap<Entry, Decision>): InboxResult {
+  const [decision] = decisions.values();
+  if (decision === undefined) throw new Error("inbox: the event has no decision");
+  if (decision.decision === "FAILED") throw decision.error;
+  return decision;
+}
+
+async function undoRejected(session: Session, run: HandlerRun, rejection: Completion): Promise<void> {
+  if (session.onRollbackToSavepoint === undefined) {
+    await run.isAborted(); // throws if the connection is lost
+    throw new RollBack(rejection);
   }
-  // A handler can mistake a lost connection for a reason to reject its event. 25P02 follows an ordinary SQL error.
-  await call.query(call.settings.statements.clock).catch((error: unknown) => {
-    if (sqlState(error) !== "25P02") throw error;
-  });
-  throw new RollBack(rejection);
+  await session.query(savepoint.undo);
+  session.onRollbackToSavepoint();
 }
 
 /**
@@ -204,9 +83,9 @@ async function undoRejected<C>(call: ApplyCall<C>, rejection: Completion): Promi
  * handler had no effect. If the call is nested in another handler, that one may have had an effect, so `scopeError`
  * stops the error from counting as retryable there too.
  */
-async function callHandler<C>(call: ApplyCall<C>, tx: C): Promise<Completion> {
+async function callHandler(handler: InboxHandler<object>, tx: object, signal: AbortSignal): Promise<Completion> {
   try {
-    return throwIfError(await call.handler(tx, call.signal)) ?? {};
+    return throwIfError(await handler(tx, signal)) ?? {};
   } catch (error) {
     const mark = findMark(error);
     if (mark instanceof RejectError) return mark.completion;

@@ -1,25 +1,29 @@
 /** Encodes the inbox table's key, digests and metadata columns exactly as the Go SDK does. */
 
 import type { Digest, WarifuEvent } from "../api/event.js";
-import { hex, utf8 } from "../encoding/text.js";
+import { sha256Hex } from "../encoding/sha256.js";
+import { utf8 } from "../encoding/text.js";
 
-/** Returns the row's primary key. Length prefixes keep ("ab", "c") apart from ("a", "bc"). */
-export async function keyHash(tenant: string, e: WarifuEvent): Promise<Uint8Array> {
-  const parts = [tenant, e.consumer, e.id].map(utf8);
-  const joined = new Uint8Array(parts.reduce((n, part) => n + 4 + part.length, 0));
-  const view = new DataView(joined.buffer);
+/** Returns the row's primary key in hexadecimal. Length prefixes keep ("ab", "c") apart from ("a", "bc"). */
+export function keyHash(tenant: string, e: WarifuEvent): string {
+  const parts = [tenant, e.consumer, e.id];
+  const joined = Buffer.allocUnsafe(parts.reduce((n, part) => n + 4 + Buffer.byteLength(part), 0));
   let at = 0;
   for (const part of parts) {
-    view.setUint32(at, part.length);
-    joined.set(part, at + 4);
-    at += 4 + part.length;
+    const length = joined.write(part, at + 4);
+    at = joined.writeUInt32BE(length, at) + length;
   }
-  return new Uint8Array(await crypto.subtle.digest("SHA-256", joined));
+  return sha256Hex(joined);
+}
+
+/** Like `hex`, but fast enough for the digests and bodies of a batch. */
+export function hexOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString("hex");
 }
 
 /** A JSON object that maps each scheme to its hex digest, so that operators can read the column. */
 export function encodeDigests(digests: readonly Digest[]): string {
-  return encodeMap(digests.map(({ scheme, value }) => [scheme, hex(value)]));
+  return encodeMap(digests.map(({ scheme, value }) => [scheme, hexOf(value)]));
 }
 
 /** Encodes a JSON object as Go's encoding/json does: keys sorted by bytes, and HTML characters escaped. */
@@ -63,7 +67,7 @@ export function digestsMatch(stored: string, given: readonly Digest[]): boolean 
   for (const { scheme, value } of given) {
     const other = byScheme.get(scheme);
     if (other === undefined) continue;
-    if (other !== hex(value)) return false;
+    if (other !== hexOf(value)) return false;
     common++;
   }
   return common > 0 || (byScheme.size === 0 && given.length === 0);

@@ -2,23 +2,19 @@
 
 import type { WarifuEvent } from "../api/event.js";
 import { isName, nameLimit } from "../api/validate.js";
-import type { ApplyCall, InboxHandler, InboxResult } from "./apply.js";
-import { applyEvent, checkCall } from "./apply.js";
+import type { InboxHandler, InboxResult } from "./apply.js";
+import { applyInTransaction } from "./apply-in-transaction.js";
 import { type HasSideRows, sideRowKey } from "./attempts.js";
-import type { QueryFn, ClientOf, ConnectionPool, Queryable, TransactionClient } from "./driver.js";
+import type { InboxBatchResult } from "./batch-state.js";
+import type { ClientOf, ConnectionPool, Queryable, TransactionClient } from "./driver.js";
 import { createTables } from "./create-tables.js";
-import { openTransactions, poolOf, queryableOf, transactionOf } from "./database.js";
+import { poolOf, queryableOf } from "./database.js";
 import type { Database, Transaction, TransactionOf } from "./executor.js";
-import { throwIfAborted } from "./deadline.js";
-import { isTxEnded } from "./driver.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
 import { invalid } from "./validate.js";
-import { abortTransaction, failCommitOnError } from "./commit-guard.js";
-import { watchOverlap } from "./overlap.js";
-import { savepoint } from "./queries.js";
-import { inRounds } from "./rejection.js";
-import { runEvent, sideRow } from "./run.js";
+import { type RunContext, runEvent, sideRow } from "./run.js";
+import { type InboxBatchHandler, runBatch } from "./run-batch.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./statements.js";
 import { ddl } from "./statements.js";
@@ -184,6 +180,21 @@ export interface DatabaseInbox extends Inbox {
     options?: DeliveryOptions,
   ): Promise<InboxResult>;
 
+  /**
+   * Like `run` for many events. One transaction records them all and gives the handler the new ones, with a number of
+   * statements that does not depend on the batch's size. It returns a result for each event, in order, which is FAILED
+   * where `run` would throw. Pass each to `disposition`. Records are inserted in the order of their keys, so overlapping
+   * batches do not deadlock on them. The handler must order its own updates.
+   *
+   * @throws TypeError, or WarifuError of kind INVALID, only for unusable arguments.
+   */
+  runBatch<D extends Database, E extends WarifuEvent>(
+    db: D,
+    events: readonly E[],
+    handler: InboxBatchHandler<TransactionOf<D>, E>,
+    options?: DeliveryOptions,
+  ): Promise<InboxBatchResult[]>;
+
   /** See {@link Inbox.forTenant}. */
   forTenant(name: string): DatabaseInbox;
 
@@ -212,35 +223,17 @@ export function createInbox(config: InboxConfig): DatabaseInbox {
 }
 
 function inboxOf(settings: Settings, tenant: string): DatabaseInbox & HasSideRows {
+  const contextOf = (options: DeliveryOptions | undefined): RunContext => ({ settings, tenant, signal: options?.signal });
+  // The casts are safe, because each handler gets the caller's own events, and a transaction of the caller's database.
   return {
-    [sideRowKey]: (pool, event) => sideRow(poolOf("inbox: run", pool), { settings, tenant, event }),
+    [sideRowKey]: (pool, event) => sideRow(poolOf("inbox: run", pool), { settings, tenant }, event),
     retentionMs: settings.retentionMs,
-    apply: async (tx, event, handler, options) => {
-      checkCall(event, handler);
-      throwIfAborted(options?.signal);
-      const client = await transactionOf("inbox: apply", tx);
-      // A node-postgres client is used directly, and its handler receives a proxy of the same type.
-      const ownTx = (proxy: unknown): typeof tx => (client === tx ? (proxy as typeof tx) : tx);
-      return watchOverlap(tx, ({ handle, check }) => {
-        const call: ApplyCall<TransactionClient> = {
-          ...inTransaction(settings, tenant, client, options?.signal),
-          event,
-          handler: (proxy, signal) => handle(() => handler(ownTx(proxy), signal)),
-        };
-        // A node-postgres caller and `run` can both see that an aborted transaction did not commit.
-        if (client === tx || openTransactions.has(tx)) return applyEvent({ ...call, onRollbackToSavepoint: check });
-        return applyInLibrary(call, check);
-      });
-    },
+    apply: async (tx, event, handler, options) =>
+      applyInTransaction(contextOf(options), tx, event, handler as InboxHandler<object>),
     run: async (db: Database, event: WarifuEvent, handler: InboxHandler<never>, options?: DeliveryOptions) =>
-      runEvent(poolOf("inbox: run", db), {
-        settings,
-        tenant,
-        event,
-        // The cast is safe, because `runEvent` passes the handler a transaction of this database.
-        handler: handler as InboxHandler<object>,
-        signal: options?.signal,
-      }),
+      runEvent(poolOf("inbox: run", db), contextOf(options), event, handler as InboxHandler<object>),
+    runBatch: async (db, events, handler, options) =>
+      runBatch(poolOf("inbox: runBatch", db), contextOf(options), events, handler as InboxBatchHandler<object>),
     forTenant: (name) => {
       if (!isName(name)) throw invalid("tenant", nameLimit);
       return inboxOf(settings, name);
@@ -249,35 +242,5 @@ function inboxOf(settings: Settings, tenant: string): DatabaseInbox & HasSideRow
     createTables: (db) => createTables("inbox", db, settings.table, ddl("postgres", settings.table)),
     sweep: async (db, limit = settings.sweepBatch) => sweepOnce(settings, queryableOf("inbox: sweep", db), limit),
     runSweeper: async (db, { signal }) => sweepUntil(settings, queryableOf("inbox: runSweeper", db), signal),
-  };
-}
-
-/** Applies an event in a library's transaction. The commit guard's savepoint also serves to undo a rejected event. */
-function applyInLibrary(call: ApplyCall<TransactionClient>, checkOverlap: () => void): Promise<InboxResult> {
-  return failCommitOnError(call.tx, call.settings.statements.poison, () =>
-    inRounds(call.settings, async (second) => {
-      if (second !== undefined) await call.query(savepoint.undoApply).then(checkOverlap);
-      return applyEvent({ ...call, ...second, undo: () => Promise.resolve() });
-    }));
-}
-
-function inTransaction<C extends TransactionClient>(
-  settings: Settings,
-  tenant: string,
-  tx: C,
-  signal: AbortSignal | undefined,
-): Omit<ApplyCall<C>, "event" | "handler"> {
-  const query: QueryFn = (text, values) => {
-    throwIfAborted(signal);
-    return tx.query(text, values);
-  };
-  return {
-    settings,
-    tenant,
-    tx,
-    query,
-    ended: () => isTxEnded(tx),
-    undo: (inSavepoint) => abortTransaction(tx, settings.statements.poison, inSavepoint),
-    signal: signal ?? new AbortController().signal,
   };
 }

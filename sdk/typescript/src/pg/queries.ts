@@ -1,51 +1,80 @@
 /**
- * The inbox's queries, which mirror sdk/go/inbox/sql. Every column is returned as text, because the decoding of other
- * types depends on driver and session settings. Times are in whole Unix milliseconds, the precision of a `Date`.
+ * The inbox's queries, which read and write the same rows as sdk/go/inbox/sql. Every column is returned as text, because
+ * the decoding of other types depends on driver and session settings. Times are in whole Unix milliseconds, the precision
+ * of a `Date`. An array of text is cast from TEXT, because postgres.js would otherwise encode its literal again.
  */
 
 /**
- * Claims the event. It waits for a concurrent transaction with the same key, and returns no row if that one commits.
+ * Claims the events, and returns one row with the keys that it has inserted. It waits for a concurrent transaction with one of
+ * the keys, and skips that key if the transaction commits. The order of the keys keeps overlapping batches from deadlocking.
  * Retention starts no earlier than $7, the application's time minus one minute, in case the database's clock is behind.
+ * $8 is the outcome to insert. Only PostgreSQL has `forbidCommit`, so other databases always get 0.
  */
 export const insert = `\
-INSERT INTO warifu_inbox (
-  key_hash, tenant, consumer, event_id, digests,
-  outcome, omitted, content_type, metadata, recorded_at, expires_at)
-VALUES (
-  $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, $5::TEXT,
-  0, 0, '', '', now(), greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
-ON CONFLICT (key_hash) DO NOTHING
-RETURNING floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
-  (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous`;
-
-/** Reads the existing record. An expired record still applies until a sweep deletes it. */
-export const get = `\
-SELECT digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type, metadata, encode(body, 'hex') AS body,
-  floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms,
+WITH inserted AS (
+  INSERT INTO warifu_inbox (
+    key_hash, tenant, consumer, event_id, digests,
+    outcome, omitted, content_type, metadata, recorded_at, expires_at)
+  SELECT e.key_hash, $2::TEXT, e.consumer, e.event_id, e.digests,
+    (SELECT CASE WHEN version() LIKE 'PostgreSQL%' THEN $8::INT2 ELSE 0 END), 0, '', '', now(),
+    (SELECT greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
+  FROM unnest($1::BYTEA[], $3::TEXT::TEXT[], $4::TEXT::TEXT[], $5::TEXT::TEXT[]) AS e (key_hash, consumer, event_id, digests)
+  ORDER BY e.key_hash
+  ON CONFLICT (key_hash) DO NOTHING
+  RETURNING key_hash, outcome)
+SELECT coalesce(string_agg(encode(key_hash, 'hex'), ','), '') AS inserted, coalesce(max(outcome), 0)::TEXT AS outcome,
+  floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS recorded_ms,
   (coalesce(current_setting('synchronous_standby_names', true), '') <> '')::TEXT AS synchronous
-FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
+FROM inserted`;
 
-/** Reads when the record's transaction began, which tells it apart from that of another delivery. */
+/** The records with the keys $1. The subquery makes each an index lookup, even in a plan from when the table was small. */
+const records = `\
+unnest($1::BYTEA[]) AS k (key_hash), LATERAL (SELECT * FROM warifu_inbox AS i WHERE i.key_hash = k.key_hash LIMIT 1) AS r`;
+
+/** Reads the existing records. An expired record still applies until a sweep deletes it. */
+export const get = `\
+SELECT encode(r.key_hash, 'hex') AS key_hex, digests, outcome::TEXT AS outcome, omitted::TEXT AS omitted, content_type, metadata,
+  encode(body, 'hex') AS body, floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms
+FROM ${records}`;
+
+/** Counts the records whose transaction began at $2, which tells them apart from those of another delivery. */
 export const recorded = `\
-SELECT floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
+SELECT count(*)::TEXT AS records FROM ${records}
+WHERE floor(extract(epoch FROM recorded_at) * 1000)::INT8 = $2::INT8`;
 
 /**
- * Locks a duplicate's existing record, to make the commit wait until the synchronous standby has that record. Otherwise
- * the message could be acknowledged and the record then lost in a failover. A commit waits for the standby only if its
+ * Locks the existing records of duplicates, to make the commit wait until the synchronous standby has them. Otherwise
+ * a message could be acknowledged and its record then lost in a failover. A commit waits for the standby only if its
  * transaction wrote to the write-ahead log, which a row lock does. This lock mode conflicts only with deletion.
  */
 export const lock = `\
-SELECT 1 FROM warifu_inbox WHERE key_hash = $1::BYTEA FOR KEY SHARE`;
+SELECT encode(key_hash, 'hex') AS key_hex FROM warifu_inbox WHERE key_hash = ANY ($1::BYTEA[]) FOR KEY SHARE`;
 
-/** Stores the outcome. It matches no row if the record was rolled back, swept, or completed by another transaction. */
+/**
+ * Stores the outcomes in the records that were inserted with the outcome $7. It skips a record that was rolled back, swept, or
+ * completed by another transaction. If $7 is 1, only the time tells this transaction's records from completed ones.
+ */
 export const complete = `\
-UPDATE warifu_inbox SET
-  outcome = $2::INT2, omitted = $3::INT2, content_type = $4::TEXT, metadata = $5::TEXT, body = $6::BYTEA
-WHERE key_hash = $1::BYTEA AND outcome = 0`;
+UPDATE warifu_inbox AS i SET
+  outcome = c.outcome, omitted = c.omitted, content_type = c.content_type, metadata = c.metadata, body = c.body
+FROM unnest($1::BYTEA[], $2::INT2[], $3::INT2[], $4::TEXT::TEXT[], $5::TEXT::TEXT[], $6::BYTEA[])
+  AS c (key_hash, outcome, omitted, content_type, metadata, body)
+WHERE i.key_hash = c.key_hash AND i.outcome = $7::INT2 AND (i.outcome = 0 OR i.recorded_at = now())`;
 
-/** Undoes `insert` for an event that is too old to deduplicate, and leaves the caller's transaction usable. */
+/** Undoes `insert` for events whose time is unusable, and leaves the caller's transaction usable. */
 export const forget = `\
-DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA AND outcome = 0`;
+DELETE FROM warifu_inbox WHERE key_hash = ANY ($1::BYTEA[])`;
+
+/**
+ * Protects records that were inserted as succeeded before their handler has run. PostgreSQL evaluates a held cursor when
+ * its transaction commits. This one then fails, which turns every kind of commit into a rollback.
+ */
+export const forbidCommit = `\
+DECLARE warifu_no_commit CURSOR WITH HOLD FOR
+SELECT current_setting('Warifu refused this commit, because an inbox handler has not finished')`;
+
+/** Fails if the transaction is aborted, or is no longer the one that ran `forbidCommit`. */
+export const allowCommit = "CLOSE warifu_no_commit";
 
 /** Fails on purpose. That aborts the transaction, so a later COMMIT rolls back the record and the handler's writes. */
 export const poison = `\

@@ -2,7 +2,8 @@
 
 import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
 import { utf8 } from "../encoding/text.js";
-import { digestsMatch, decodeMap, encodeMap } from "./columns.js";
+import { digestsMatch, decodeMap, encodeMap, hexOf } from "./columns.js";
+import { bytesArray, textArray } from "./parameters.js";
 
 /** The outcomes, indexed by the number stored in the row, as in the Go SDK. 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
@@ -35,6 +36,10 @@ export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch |
     metadata: metadataOf(read("metadata")),
     completedAt: dateOf(read("recorded_ms")),
   };
+  return duplicateOf(stored);
+}
+
+export function duplicateOf(stored: Stored): Duplicate {
   return { decision: "DUPLICATE", accepted: true, local: false, expiresAt: undefined, ownAttempt: false, stored };
 }
 
@@ -99,14 +104,23 @@ export function storedOf(c: Completion, maxBody: number, completedAt: Date): Sto
   };
 }
 
-/** Returns a completion as SQL parameters, in the order of the UPDATE that stores it. The caller prepends the row's key. */
-export function completionValues(s: Stored): unknown[] {
-  const metadata = Object.entries(s.metadata);
+/** Whether a record that was inserted as succeeded already has this completion. */
+export function isBareSuccess({ outcome, omitted, body, contentType, metadata }: Stored): boolean {
+  return outcome === "SUCCEEDED" && omitted === "NONE" && body.length === 0 && contentType === "" && encodeMetadata(metadata) === "";
+}
+
+/** Returns completions as array parameters, in the order of the UPDATE that stores them. The caller prepends the rows' keys. */
+export function completionColumns(all: readonly Stored[]): string[] {
   return [
-    String(outcomes.indexOf(s.outcome)),
-    String(omissions.indexOf(s.omitted)),
-    s.contentType,
-    metadata.length > 0 ? encodeMap(metadata) : "",
-    s.body.length > 0 ? s.body : null,
+    textArray(all.map((s) => String(outcomes.indexOf(s.outcome)))),
+    textArray(all.map((s) => String(omissions.indexOf(s.omitted)))),
+    textArray(all.map((s) => s.contentType)),
+    textArray(all.map((s) => encodeMetadata(s.metadata))),
+    bytesArray(all.map((s) => (s.body.length > 0 ? hexOf(s.body) : null))),
   ];
+}
+
+function encodeMetadata(metadata: Stored["metadata"]): string {
+  const entries = Object.entries(metadata);
+  return entries.length > 0 ? encodeMap(entries) : "";
 }

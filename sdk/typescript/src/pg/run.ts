@@ -1,10 +1,11 @@
-/** Runs an event in a new transaction, and retries after transient database errors. */
+/** Runs events in a new transaction, and retries after transient database errors. */
 
 import { backoff, sleep } from "../runtime/clock.js";
 import { WarifuError } from "../api/error.js";
 import type { WarifuEvent } from "../api/event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
-import { applyEvent, checkCall } from "./apply.js";
+import { type Decision, type Entry, entryOf, keysOf } from "./admission.js";
+import { applyEvent, checkHandler, resultOf } from "./apply.js";
 import { decodeAttempts, encodeAttempts, type SideRow } from "./attempts.js";
 import { cancelStatement, checkCancellable } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient, QueryFn } from "./driver.js";
@@ -16,37 +17,39 @@ import { isTxEnded } from "./driver.js";
 import { microseconds, type Settings } from "./config.js";
 import { keyHash } from "./columns.js";
 import { rowReader } from "./record.js";
-import { inRounds } from "./rejection.js";
+import { type SecondRound, inRounds } from "./rejection.js";
 import { CommitError, isRejectedCommit, isRetryable } from "./retry.js";
+import type { Session } from "./session.js";
 import { messageOf } from "../encoding/text.js";
 
 /** Bounds of the exponential backoff between transactions, which has full jitter. No locks are held during it. */
 const retryDelayBaseMs = 4;
 const retryDelayMaxMs = 500;
 
-type Pool = ConnectionPool | Executor<object>;
+export type Pool = ConnectionPool | Executor<object>;
 
-export interface RunCall {
+export interface RunContext {
   readonly settings: Settings;
   readonly tenant: string;
-  readonly event: WarifuEvent;
-  readonly handler: InboxHandler<object>;
   readonly signal: AbortSignal | undefined;
 }
 
 /** Implements `Inbox.run`. */
-export async function runEvent(pool: Pool, run: RunCall): Promise<InboxResult> {
-  checkCall(run.event, run.handler);
-  const once = (call: RunCall): Promise<InboxResult> => (isExecutor(pool) ? runOnceThrough(pool, call) : runOnce(pool, call));
-  return retry(run, true, () => inRounds(run.settings, (second) => once({ ...run, ...second })));
+export async function runEvent(pool: Pool, run: RunContext, event: WarifuEvent, handler: InboxHandler<object>): Promise<InboxResult> {
+  const entry = entryOf(run.tenant, event);
+  checkHandler(handler);
+  const round = (second?: SecondRound): Promise<Map<Entry, Decision>> =>
+    commitEvents(pool, { ...run, settings: second?.settings ?? run.settings }, (session) =>
+      applyEvent(session, entry, second?.handler ?? handler));
+  return resultOf(await retry(run, true, () => inRounds(run.settings, round)));
 }
 
 /** Returns an event's side row, which has the same format as the Go SDK's. */
-export function sideRow(pool: Pool, { settings, tenant, event }: Omit<RunCall, "handler" | "signal">): SideRow {
+export function sideRow(pool: Pool, { settings, tenant }: Omit<RunContext, "signal">, event: WarifuEvent): SideRow {
   const { sideLock, sidePut, sideDelete } = settings.statements;
   const consumer = `${event.consumer}#attempts`; // cannot collide: real consumer names never contain "#"
   const transaction = async (signal: AbortSignal, work: (query: QueryFn, key: unknown) => Promise<unknown>): Promise<void> => {
-    const key = await keyHash(tenant, { consumer, id: event.id });
+    const key = Buffer.from(keyHash(tenant, { consumer, id: event.id }), "hex");
     await retry({ settings, signal }, false, () => runStatements(pool, signal, (query) => work(query, key)));
   };
   return {
@@ -78,7 +81,7 @@ export function runStatements<T>(pool: Pool, signal: AbortSignal | undefined, wo
 }
 
 /** Retries after transient errors. After a commit with an unknown outcome, it retries only if `idempotent` is set. */
-async function retry<T>(run: Pick<RunCall, "settings" | "signal">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
+export async function retry<T>(run: Omit<RunContext, "tenant">, idempotent: boolean, transaction: () => Promise<T>): Promise<T> {
   let maybeCommitted = false;
   for (let attempt = 1; ; attempt++) {
     try {
@@ -117,11 +120,18 @@ export async function transact<T>(
   }
 }
 
-function runOnce(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
+type Apply<E extends Entry> = (session: Session) => Promise<Map<E, Decision>>;
+
+/** Runs `apply` in one transaction. The decisions that it returns are committed. */
+export function commitEvents<E extends Entry>(pool: Pool, run: RunContext, apply: Apply<E>): Promise<Map<E, Decision>> {
+  return isExecutor(pool) ? commitThrough(pool, run, apply) : commitOn(pool, run, apply);
+}
+
+function commitOn<E extends Entry>(pool: ConnectionPool, run: RunContext, apply: Apply<E>): Promise<Map<E, Decision>> {
   return transact(pool, run.signal, async (connection) => {
-    const result = await applyEvent({
+    const decisions = await apply({
       ...run,
-      handler: (tx, signal) => connection.supervise(run.handler(tx, signal)),
+      invoke: (handler, proxy) => connection.supervise(handler(proxy)),
       tx: connection.client,
       query: (text, values) => connection.query(text, values),
       ended: () => isTxEnded(connection.client),
@@ -131,33 +141,36 @@ function runOnce(pool: ConnectionPool, run: RunCall): Promise<InboxResult> {
       },
       signal: run.signal ?? new AbortController().signal,
     });
-    if (result.accepted) await connection.commit();
-    return result;
+    if ([...decisions.values()].some(({ accepted }) => accepted)) await connection.commit();
+    return decisions;
   });
 }
 
-async function runOnceThrough(executor: Executor<object>, run: RunCall): Promise<InboxResult> {
-  const result = await transactThrough(executor, run.signal, ({ tx, client, query }) =>
-    applyEvent({
+async function commitThrough<E extends Entry>(executor: Executor<object>, run: RunContext, apply: Apply<E>): Promise<Map<E, Decision>> {
+  const decisions = await transactThrough(executor, run.signal, ({ tx, client, query }) =>
+    apply({
       ...run,
-      handler: (_, signal) => supervise(run.handler(tx, signal), run.signal),
+      invoke: (handler) => supervise(handler(tx), run.signal),
       tx: client,
       query,
       ended: () => false,
       undo: () => Promise.resolve(), // the library rolls back
       signal: run.signal ?? new AbortController().signal,
     }));
-  if (result.decision === "GRANTED") await confirmCommit(executor, run, result.stored.completedAt);
-  return result;
+  await confirmCommit(executor, run.settings, decisions);
+  return decisions;
 }
 
 /**
- * Reads the record back. If a query that the handler did not await fails just before the COMMIT, PostgreSQL rolls back
+ * Reads the new records back. If a query that the handler did not await fails just before the COMMIT, PostgreSQL rolls back
  * instead, and the libraries still report success.
  */
-async function confirmCommit(executor: Executor<object>, run: RunCall, recordedAt: Date | undefined): Promise<void> {
-  const rows = await readBack(executor, run.settings.statements.recorded, [await keyHash(run.tenant, run.event)]);
-  if (rows.some((row) => Number(rowReader(row)("recorded_ms")) === recordedAt?.getTime())) return;
+async function confirmCommit(executor: Executor<object>, settings: Settings, decisions: ReadonlyMap<Entry, Decision>): Promise<void> {
+  const granted = [...decisions].flatMap(([entry, result]) => (result.decision === "GRANTED" ? [{ entry, ...result }] : []));
+  if (granted[0] === undefined) return;
+  const values = [keysOf(granted.map(({ entry }) => entry)), String(granted[0].stored.completedAt?.getTime())];
+  const rows = await readBack(executor, settings.statements.recorded, values);
+  if (Number(rowReader(rows[0])("records")) === granted.length) return;
   throw new CommitError(new Error("inbox: the database rolled back instead of committing; await every query"));
 }
 

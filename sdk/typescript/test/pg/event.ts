@@ -118,9 +118,8 @@ test("the limits on an event's time are exact to the millisecond, with five minu
   expect(invalidField(() => isTooOldAt(5 * minute + 1))).toBe("event_time");
 });
 
-test("key hashes and encoded maps match the Go SDK's bytes", async () => {
-  const hash = await keyHash("t", { consumer: "stock", id: "E42" });
-  expect(Buffer.from(hash).toString("hex")).toBe("f9c375e297c8290c842c73368191096f7dc730ca2fd7eed6734d3659c11f24e5");
+test("key hashes and encoded maps match the Go SDK's bytes", () => {
+  expect(keyHash("t", { consumer: "stock", id: "E42" })).toBe("f9c375e297c8290c842c73368191096f7dc730ca2fd7eed6734d3659c11f24e5");
   expect(encodeMap([["\uffff", "1"], ["\u{1f600}", "2"], ["10", "<&>"], ["9", "\u2028\t\u0001"]])).toBe(
     '{"10":"\\u003c\\u0026\\u003e","9":"\\u2028\\t\\u0001","\uffff":"1","\u{1f600}":"2"}',
   );
