@@ -12,17 +12,13 @@ import { isSuperseded } from "./lineage.js";
 import { logSignal } from "./log.js";
 import { eventName } from "./position-reuse.js";
 
-/** A worker counts as recently started until it has run this many handlers for each slot, or received this many messages. */
-const freshRuns = 4;
-const freshDeliveries = 10_000;
-
 export function advance(job: Job, input: Input): Effect {
   const { loop, place } = job;
   const now = Date.now();
   const stepped = step(loop.rules, job.state, input, {
     now,
     random: Math.random(),
-    stopping: loop.stopped(),
+    stopping: loop.stopped() && job.ahead === undefined, // a message that has run is acknowledged, even in a drain
     cancelled: loop.abort.signal.aborted,
     revoked: job.revoked(),
     behind: place.keyUnknown !== true && place.turn?.signal.aborted === false,
@@ -33,7 +29,7 @@ export function advance(job: Job, input: Input): Effect {
     outage: loop.detector.pause !== undefined || job.trail.inPause === true, // the pause may have ended just now
     stillFailing: now - (loop.detector.pause?.failedAt ?? 0) < retryDelayMaxMs,
     crowded: job.window.crowded(job),
-    fresh: loop.handlerRuns < freshRuns * loop.settings.concurrency && loop.stats.received < freshDeliveries,
+    fresh: loop.fresh(),
     accepted: loop.accepted(),
   });
   job.state = stepped.state;

@@ -1,4 +1,4 @@
-/** Runs one attempt at a message: it takes a handler slot and the isolation locks, and applies the handler timeout. */
+/** Runs one attempt at a message: it joins a batch or takes a handler slot and the isolation locks, and applies the handler timeout. */
 
 import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
@@ -11,6 +11,7 @@ import { deadline } from "../runtime/clock.js";
 import { version } from "../version.js";
 import { AttemptClient } from "./attempt-client.js";
 import { AttemptProgress, sendReport } from "./attempt-progress.js";
+import type { BatchRounds } from "./batch-rounds.js";
 import type { RecordStore } from "./bookkeeping.js";
 import { classify, invalidCompletionLine, isUnreachable, retryAfterMs } from "./classify.js";
 import { parkAtCrashes } from "./delivery/claim.js";
@@ -18,9 +19,11 @@ import type { ClaimEffect, Isolation } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { decodeSchedule } from "./delivery/schedule.js";
 import { type Attempt, isUnavailable, leftStepOpen } from "./handler.js";
+import type { BatchRunner, HandlerCall } from "./handler-call.js";
 import { Timeout } from "./handler-timeout.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
+import { countFollowers, takeAlong } from "./run-ahead.js";
 import { HandlerTimeoutError, mixedVersionsError, type ServiceClient, type Supervisor, supervisorKey, type Work } from "./supervisor.js";
 import { awaitParked, mayHaveUnreadCopies } from "./unread-copies.js";
 import { unlessAborted } from "./wait.js";
@@ -56,6 +59,7 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   }
   const { succeeded, failed } = count(job, result);
   if (failed) job.handlerError = cause;
+  if (kind === "failed" || runner.retryAlone) job.alone = true;
   job.finished = failed ? undefined : (job.finished ?? job.loop.finished.get(job));
   const { startedAt, outcomeUnknown, rolledBack, finished } = runner;
   const timedOut = cause instanceof HandlerTimeoutError;
@@ -118,6 +122,11 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
   return { succeeded, failed };
 }
 
+/** A message that has failed or crashed before runs alone, or it would fail new neighbours again and again. */
+function sharesBatch({ loop, alone, state: { schedule } }: Job, { isolation }: ClaimEffect): boolean {
+  return loop.settings.batchSize > 1 && isolation === "shared" && !alone && schedule.failures === 0 && schedule.costly === 0;
+}
+
 /** Takes the isolation lock, and returns the function that releases it. */
 async function isolate(job: Job, isolation: Exclude<Isolation, "shared">): Promise<() => void> {
   const { loop } = job;
@@ -139,10 +148,12 @@ class AttemptRunner implements Supervisor {
   outcomeUnknown = false;
   rolledBack = false;
   reuseCertain = false;
+  retryAlone = false;
   records?: RecordStore;
   /** True once a service handler has returned its completion. */
   finished = false;
   #supervised = false;
+  #batch: BatchRounds | undefined;
 
   constructor(
     private readonly job: Job,
@@ -155,6 +166,22 @@ class AttemptRunner implements Supervisor {
 
   set record(_: unknown) {
     throw mixedVersionsError();
+  }
+
+  get lane(): string {
+    return this.job.window.laneOf(this.job);
+  }
+
+  share(runner: BatchRunner, call: HandlerCall): Promise<Attempt> | undefined {
+    const { job } = this;
+    const { loop } = job;
+    if (loop.settings.batchSize === 0 && !loop.warnedUnbatched) {
+      loop.warnedUnbatched = true;
+      loop.warn("each batch has one message, because the batch handler is wrapped", { fix: "set batchSize" });
+    }
+    if (this.progress.ended) return undefined;
+    const runsAhead = runner.runsAheadIn === loop.settings.handler.handle;
+    return this.#batch?.submit(runner, call, job.arrival, (room) => (runsAhead ? takeAlong(job, room) : []));
   }
 
   handOver(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined {
@@ -172,22 +199,20 @@ class AttemptRunner implements Supervisor {
    * interruption would leave the event in doubt.
    */
   async run(event: WarifuEvent): Promise<Attempt | undefined> {
-    const { job, effect } = this;
-    const { settings, handlers, isolation, lastTry, stop, abort, abandon, completionDeadline } = job.loop;
-    if (!(await handlers.acquire(job.interrupts))) return undefined;
-    // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
-    const leave = await (effect.isolation === "last-try"
-      ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
-      : lastTry.enter(stop.signal));
-    const unlock = await (effect.isolation === "shared" ? isolation.enter(stop.signal) : isolate(job, effect.isolation));
+    const { job } = this;
+    const { ahead, loop: { settings, stop, abort, abandon, completionDeadline } } = job;
+    job.ahead = undefined;
+    const leave = ahead ? () => undefined : await (sharesBatch(job, this.effect) ? this.#enterBatch() : this.#enterSlot());
+    if (leave === undefined) return undefined;
     try {
-      if (stop.signal.aborted || job.revoked()) return undefined;
+      const givesUp = (this.#batch ? abort : stop).signal.aborted || job.revoked(); // a stop drains a batch
+      if (givesUp && !ahead) return undefined;
       const { message, identity: { needsRecord = false } } = job;
       const call = { event, message, needsRecord, signal: abort.signal, granted: () => job.resume(), [supervisorKey]: this };
       let handling: Promise<Attempt> | undefined;
       job.loop.unfinished.add(this);
       try {
-        const wrapped = settings.around(message, () => (handling = settings.handler.handle(call)));
+        const wrapped = settings.around(message, () => (handling = ahead ? Promise.resolve(ahead) : settings.handler.handle(call)));
         // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
         // one that runs under `supervise`, which may be storing a completion.
         const attempt = await unlessAborted(wrapped, abandon.signal);
@@ -200,10 +225,33 @@ class AttemptRunner implements Supervisor {
       this.progress.ended = true;
       job.loop.unfinished.delete(this);
       job.handlerStart = undefined;
+      leave();
+    }
+  }
+
+  /** Returns the function that leaves the batch, or undefined if the message is taken back first. */
+  async #enterBatch(): Promise<(() => void) | undefined> {
+    const { job } = this;
+    const batch = await job.loop.gatherer.join(job, countFollowers(job));
+    this.#batch = batch;
+    return batch && (() => batch.leave());
+  }
+
+  /** Returns the function that frees the slot and the locks, or undefined if the wait for a slot is interrupted. */
+  async #enterSlot(): Promise<(() => void) | undefined> {
+    const { job, effect } = this;
+    const { settings, handlers, isolation, lastTry, stop } = job.loop;
+    if (!(await handlers.acquire(job.interrupts))) return undefined;
+    // Another handler's crash during a last try would dead-letter the message, so allow for the slowest one.
+    const leave = await (effect.isolation === "last-try"
+      ? lastTry.enterAlone(stop.signal, Math.max(fullIsolationMs, settings.stallTimeoutMs))
+      : lastTry.enter(stop.signal));
+    const unlock = await (effect.isolation === "shared" ? isolation.enter(stop.signal) : isolate(job, effect.isolation));
+    return () => {
       unlock();
       leave();
       handlers.release();
-    }
+    };
   }
 
   async supervise<T>(signal: AbortSignal, work: Work<T>, late?: (working: Promise<T>) => Promise<void>): Promise<T> {
@@ -214,10 +262,16 @@ class AttemptRunner implements Supervisor {
     const cancel = timeout?.cancel.signal ?? signal;
     this.#supervised = true;
     try {
-      const working = work(cancel, () => {
+      const started = (): void => {
         job.handlerStart = performance.now();
         timeout?.start();
-      });
+      };
+      const ended = (): void => {
+        if (cancel.aborted) return; // the job may have gone on to its next attempt
+        job.handlerStart = undefined;
+        timeout?.awaitStart();
+      };
+      const working = work(cancel, started, ended);
       const done = await unlessAborted(working.then((result) => ({ result })), (timeout?.abandon ?? abandon).signal);
       if (done !== undefined) {
         if (late) this.finished = true; // only a service handler has a completion to store

@@ -134,7 +134,7 @@ export interface Subscription {
    * `warifu-identity`.
    */
   readonly parked: boolean;
-  /** The loop's concurrency, and the prefetch limit. The loop fetches more while messages wait for a retry. */
+  /** The prefetch limit: the loop's concurrency times its batch size. The loop fetches more while messages wait for a retry. */
   readonly maxInFlight: number;
   /**
    * Selects the dead-letter destination instead of the source. The session delivers the dead letters that

@@ -5,7 +5,7 @@ import { ConfigError, type CopyWarning, EndOfReplayError, type Warning } from ".
 import { check, type Checked } from "./check-settings.js";
 import { type HealthCheck, healthCheck } from "./health.js";
 import { Loop } from "./loop-state.js";
-import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf } from "./options.js";
+import { type ConsumerOptions, type ConsumerStats, emptyStats, type Settings, settingsOf, windowSize } from "./options.js";
 import { checkOrder } from "./order-choice.js";
 import { Replay, ReplayInterruptedError, type ReplayOptions, type ReplayResult } from "./replay.js";
 import { beginShutdown } from "./shutdown.js";
@@ -80,8 +80,8 @@ export function createConsumer(options: ConsumerOptions): Consumer & HealthCheck
         while (!signal.aborted) {
           running = new Loop(settings, counters, undefined, lasting);
           subscribers = [
-            new Subscriber(running, "source", settings.concurrency),
-            new Subscriber(running, "parking", Math.min(settings.concurrency, parkedInFlightMax)),
+            new Subscriber(running, "source", windowSize(settings)),
+            new Subscriber(running, "parking", Math.min(windowSize(settings), parkedInFlightMax)),
           ];
           await runLoop(running, subscribers, signal);
         }
@@ -122,7 +122,7 @@ async function replay(settings: Settings, options: ReplayOptions, signal: AbortS
     const broker = await check(settings, loop.stop.signal);
     if (broker.replay !== true) throw new ConfigError("the broker adapter cannot read dead letters; upgrade it");
     loop.begin(broker);
-    await consume(loop, [new Subscriber(loop, "deadLetter", settings.concurrency)]);
+    await consume(loop, [new Subscriber(loop, "deadLetter", windowSize(settings))]);
   } catch (error) {
     loop.stop.abort(error);
   }

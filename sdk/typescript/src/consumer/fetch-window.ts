@@ -1,7 +1,7 @@
 /**
  * Tracks the fetched, unfinished messages ("jobs") of one subscription, and decides how many more to fetch.
  *
- * A slot is one unit of concurrency. A lane is the queue of jobs that share an order key and so run one at a time.
+ * A slot is the room for one message. A lane is the queue of jobs that share an order key and so run one at a time.
  * While claims or handlers keep failing, fetching pauses, except for single messages ("probes") that test for recovery.
  */
 
@@ -72,7 +72,11 @@ export class Window<J extends Held> {
   /** The latest arrival time of a job that was first in its lane. Only such a job can serve as a probe. */
   #probedAt = -Infinity;
 
-  constructor(private readonly slots: number) {}
+  constructor(
+    private readonly slots: number,
+    /** The concurrency is 1, which promises the order of the source. */
+    private readonly sequential: boolean,
+  ) {}
 
   /** Returns how many messages to fetch now. During a pause, it may instead return the time until the next probe. */
   capacity(pause?: Pause): { free: number; afterMs?: number } {
@@ -122,12 +126,12 @@ export class Window<J extends Held> {
       this.#assign();
       return;
     }
-    const lane = this.#lanes.get(this.#laneOf(job)) ?? [];
+    const lane = this.#lanes.get(this.laneOf(job)) ?? [];
     const index = lane.indexOf(job);
     lane.splice(index, 1);
     const [next] = lane;
     if (next === undefined) {
-      this.#lanes.delete(this.#laneOf(job));
+      this.#lanes.delete(this.laneOf(job));
     } else if (index === 0) {
       next.place.firstAt = performance.now();
       next.place.turn?.abort(null); // without `null`, abort creates an error, which costs a stack trace
@@ -142,7 +146,7 @@ export class Window<J extends Held> {
 
   /** Whether so many messages wait, with this job, that it should be parked if possible. */
   crowded(job: J): boolean {
-    if (job.place.waiting || this.slots === 1) return this.waiting > overflowAt || this.#waitingBytes >= waitingBytesMax;
+    if (job.place.waiting || this.sequential) return this.waiting > overflowAt || this.#waitingBytes >= waitingBytesMax;
     return this.waiting + 1 > overflowAt || this.#waitingBytes + job.bytes >= waitingBytesMax;
   }
 
@@ -151,7 +155,7 @@ export class Window<J extends Held> {
     this.changed.notify();
     if (first.place.blocking) return;
     first.place.blocking = true;
-    for (const job of this.#lanes.get(this.#laneOf(first)) ?? []) {
+    for (const job of this.lane(first)) {
       if (job !== first) this.#vacate(job);
     }
   }
@@ -175,10 +179,20 @@ export class Window<J extends Held> {
   blocker(): { job?: J; followers: number } {
     let most: { job?: J; followers: number } = { followers: this.#free() <= 0 ? -1 : 0 };
     for (const job of this.failing) {
-      const followers = (this.#lanes.get(this.#laneOf(job))?.length ?? 1) - 1;
+      const followers = (this.#lanes.get(this.laneOf(job))?.length ?? 1) - 1;
       if (followers > most.followers) most = { job, followers };
     }
     return most;
+  }
+
+  /** In a sequential window, all jobs share a lane, because an adapter can deliver more than the window has asked for. */
+  laneOf(job: J): string {
+    return this.sequential ? "*" : job.orderKey;
+  }
+
+  /** Returns the jobs of the job's lane, in order. It is empty for a job without an order. */
+  lane(job: J): readonly J[] {
+    return this.#lanes.get(this.laneOf(job)) ?? [];
   }
 
   #free(): number {
@@ -186,18 +200,13 @@ export class Window<J extends Held> {
     return Math.min(this.waiting, this.unbounded ? Infinity : waitingMax) + this.slots - this.held.size;
   }
 
-  /** With one slot, all jobs share a lane, because an adapter can deliver more than the window has asked for. */
-  #laneOf(job: J): string {
-    return this.slots === 1 ? "*" : job.orderKey;
-  }
-
   /** Adds a job to its lane, and returns whether it is the first there. */
   #join(job: J): boolean {
-    const lane = this.#lanes.get(this.#laneOf(job)) ?? [];
+    const lane = this.#lanes.get(this.laneOf(job)) ?? [];
     const [first] = lane;
     lane.push(job);
     if (first === undefined) {
-      if (this.#laneOf(job) !== "") this.#lanes.set(this.#laneOf(job), lane);
+      if (this.laneOf(job) !== "") this.#lanes.set(this.laneOf(job), lane);
       job.place.firstAt = job.dueAt;
       this.#probedAt = performance.now();
     } else if (first.place.blocking || first.place.waiting) {
@@ -216,8 +225,8 @@ export class Window<J extends Held> {
   }
 
   #vacate(job: J): void {
-    // With one slot, no message may overtake another.
-    if (job.place.waiting || this.slots === 1 || (this.#waitingBytes >= waitingBytesMax && !this.unbounded)) return;
+    // In a sequential window, no message may overtake another.
+    if (job.place.waiting || this.sequential || (this.#waitingBytes >= waitingBytesMax && !this.unbounded)) return;
     job.place.waiting = true;
     this.waiting++;
     this.#waitingBytes += job.bytes;

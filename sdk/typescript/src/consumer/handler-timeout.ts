@@ -4,7 +4,7 @@ import type { Job } from "./job.js";
 import { cancelGraceMs } from "./shutdown.js";
 import { HandlerTimeoutError } from "./supervisor.js";
 
-/** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks. */
+/** Added to `handlerTimeoutMs` while an inbox waits for its connection and locks, or an event for a run of its batch. */
 const startGraceMs = 10_000;
 /** The maximum number of abandoned handlers, which may leak resources. Further hung handlers keep their slots. */
 const abandonedMax = 1024;
@@ -16,7 +16,6 @@ export class Timeout {
   /** Stops forwarding the outer signal. */
   readonly unlink: () => void;
   readonly #unlinkAbandon: () => void;
-  #started = false;
   #stopTimer: (() => void) | undefined;
 
   constructor(
@@ -26,12 +25,15 @@ export class Timeout {
     this.unlink = forwardAbort(outer, this.cancel);
     this.#unlinkAbandon = forwardAbort(job.loop.abandon.signal, this.abandon);
     checkOnRead(this.cancel.signal, () => outer.aborted); // the lease's signal reads the clock
+    this.awaitStart();
+  }
+
+  awaitStart(): void {
     this.#cancelAfter(startGraceMs, "the transaction did not start in time");
   }
 
   start(): void {
-    if (!this.#started && !this.cancel.signal.aborted) this.#cancelAfter(0, "the handler timed out");
-    this.#started = true;
+    if (!this.cancel.signal.aborted) this.#cancelAfter(0, "the handler timed out");
   }
 
   clear(): void {

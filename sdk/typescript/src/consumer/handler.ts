@@ -7,7 +7,7 @@ import { brand } from "../runtime/dual-package.js";
 import type { ClaimOptions, Doer, Doubt, Handler, LookupResult, Recovery, StepDoubt, StepLookupResult } from "../api/call.js";
 import type { Client } from "../client.js";
 import { type ErrorKind, WarifuError } from "../api/error.js";
-import type { Completion, Grant, Result, WarifuEvent } from "../api/event.js";
+import type { Completion, Grant } from "../api/event.js";
 import { messageOf } from "../encoding/text.js";
 import { completionFrom, findCause, isRetryable, RejectError, retryable, type RetryableError, findMark } from "../do/handler-error.js";
 import { stepsOf } from "../steps/attach.js";
@@ -16,14 +16,17 @@ import type { Message } from "./broker.js";
 import { recordsOf } from "./bookkeeping.js";
 import { FinishedRuns } from "./finished-runs.js";
 import { type Flags, serviceFlags } from "./flags.js";
+import type { Attempt, HandlerCall } from "./handler-call.js";
 import { reportLateOutcome } from "./late-outcome.js";
 import { observePolicyWaitMs, withQualified } from "./observed.js";
 import { hasRecord, isQualified } from "./qualified-record.js";
 import { HandlerTimeoutError, type Supervisor, supervisorOf, type Work } from "./supervisor.js";
 
+export type { Attempt, HandlerCall };
+
 const holdMaxMessage = "the handler timed out: its grant has lasted for the consumer's hold_max";
 
-/** Deduplicates and processes events. `withService` and `withInbox` create one. */
+/** Deduplicates and processes events. `withService`, `withInbox` and their batch forms create one. */
 export interface MessageHandler extends Pick<Doer, "observing"> {
   /**
    * Returns the consumer's retention and redelivery window, or undefined if they are unknown. The window is also how
@@ -34,27 +37,12 @@ export interface MessageHandler extends Pick<Doer, "observing"> {
   handle(call: HandlerCall): Promise<Attempt>;
   /** A handler that wraps another should pass this on. */
   readonly flags?: Flags;
-}
-
-/** The arguments of one attempt. */
-export interface HandlerCall {
-  readonly event: WarifuEvent;
-  readonly message: Message;
-  /** Aborts when a shutdown stops waiting for running handlers. */
-  readonly signal: AbortSignal;
-  /** Call this once the event is granted. The loop can then resume fetching before a slow handler has returned. */
-  readonly granted: () => void;
   /**
-   * True if the message comes from the parking queue and may have lost its original event ID. A parked event always has
-   * a record, so a grant for attempt 1 proves that the ID has changed. The effect must not run in that case.
+   * Which batches the handler takes. A handler that wraps a batch handler must pass this on, or the consumer must set
+   * `batchSize`. Its batches have one message of each order key.
    */
-  readonly needsRecord?: boolean;
+  readonly batching?: "none" | "service" | "inbox";
 }
-
-/** The outcome of one attempt. FAILED means that the user's handler failed. UNDECIDED covers all other errors. */
-export type Attempt =
-  | { readonly outcome: Result["decision"]; readonly cause?: unknown }
-  | { readonly outcome: "FAILED" | "UNDECIDED"; readonly error: unknown };
 
 export class IdentityLostError extends Error {
   override readonly name = "IdentityLostError";
@@ -147,8 +135,27 @@ export function withService(
     readonly stepRecovery?: Readonly<Record<string, MessageStepRecovery>> | undefined;
   } = {},
 ): MessageHandler {
-  const service = { client, handler, finished: new FinishedRuns() };
-  if (client.observing) return observingHandler(service);
+  const { attempt, ...shared } = serviceOf(client);
+  const effect: Effect = ({ message }, grant, signal, started) => {
+    started();
+    return handler(message, grant, signal);
+  };
+  return { ...shared, batching: "none", handle: (call) => attempt(call, effect, options) };
+}
+
+type ServiceOptions = NonNullable<Parameters<typeof withService>[2]>;
+
+/** Runs the user's handler for a granted event. The arguments from `signal` on are those of `Work`. */
+export type Effect = (call: HandlerCall, grant: Grant, ...work: Parameters<Work<unknown>>) => ReturnType<Handler>;
+
+/** What `withService` and `withServiceBatch` share. */
+interface ServiceBase extends Omit<MessageHandler, "handle"> {
+  readonly attempt: (call: HandlerCall, effect: Effect, options: ServiceOptions) => Promise<Attempt>;
+}
+
+export function serviceOf(client: Service["client"]): ServiceBase {
+  if (client.observing) return observingService(client);
+  const service = { client, finished: new FinishedRuns() };
   return {
     retention: (consumer, signal) =>
       client.policy(consumer, { signal }).catch((error: unknown) => {
@@ -156,12 +163,12 @@ export function withService(
         throw error;
       }),
     flags: serviceFlags(client),
-    handle: async (call) => {
+    attempt: async (call, effect, options) => {
       const { event, signal } = call;
       const supervisor = supervisorOf(call);
       const state: RunState = {};
       supervisor.records = recordsOf(client);
-      const run: Handler = (grant, lease) => runGranted(service, call, grant, lease, state);
+      const run: Handler = (grant, lease) => runGranted(service, effect, call, grant, lease, state);
       try {
         if (supervisor.qualified && (await isQualified(client, supervisor.qualified, call))) return { outcome: "MISMATCH" };
         // A claim would create the record, and a redelivery would then pass this check.
@@ -183,23 +190,21 @@ export function withService(
 
 interface Service {
   readonly client: Parameters<typeof withService>[0];
-  readonly handler: Parameters<typeof withService>[1];
   readonly finished: FinishedRuns;
 }
 
 /** See observed.ts. */
-function observingHandler({ client, handler }: Service): MessageHandler {
+function observingService(client: Service["client"]): ServiceBase {
   return {
     observing: client.observing,
     retention: (consumer, signal) => client.policy(consumer, { signal, timeoutMs: observePolicyWaitMs }).catch(() => undefined),
-    handle: async (call) => {
+    attempt: async (call, effect) => {
       const supervisor = supervisorOf(call);
       const run: Handler = (grant, signal) => {
         call.granted();
-        const work: Work<Completion> = (active, started) => {
-          started();
+        const work: Work<Completion> = (active, ...clock) => {
           cancelStepsWith(grant, active, supervisor);
-          return completionOf(() => handler(call.message, grant, active));
+          return completionOf(() => effect(call, grant, active, ...clock));
         };
         return supervisor.supervise(signal, work, (working) => reportLateOutcome(client, grant, working));
       };
@@ -218,13 +223,14 @@ function observingHandler({ client, handler }: Service): MessageHandler {
 }
 
 async function runGranted(
-  service: Service,
+  { client, finished }: Service,
+  effect: Effect,
   call: HandlerCall,
   grant: Grant,
   lease: AbortSignal,
   state: RunState,
 ): Promise<Completion> {
-  const [{ client, handler, finished }, { event, message }, supervisor] = [service, call, supervisorOf(call)];
+  const [{ event }, supervisor] = [call, supervisorOf(call)];
   call.granted();
   const earlier = finished.before(event, grant);
   if (earlier !== undefined) return earlier;
@@ -233,10 +239,9 @@ async function runGranted(
   state.failed = call.needsRecord === true && !grant.unprotected && grant.attempt === 1;
   if (state.failed) throw new IdentityLostError();
   try {
-    const work: Work<Completion> = async (signal, started) => {
-      started();
+    const work: Work<Completion> = async (signal, ...clock) => {
       cancelStepsWith(grant, signal, supervisor);
-      const completion = await completionOf(() => handler(message, grant, signal));
+      const completion = await completionOf(() => effect(call, grant, signal, ...clock));
       finished.put(event, grant, completion);
       return completion;
     };

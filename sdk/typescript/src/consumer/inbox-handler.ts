@@ -1,18 +1,28 @@
-/** The message handler that deduplicates with the transactional inbox. */
+/** The message handlers that deduplicate with the transactional inbox. */
 
+import type { BatchItem } from "../api/batch.js";
 import type { Handler } from "../api/call.js";
-import type { WarifuEvent } from "../api/event.js";
+import { type HasSideRows, sideRowKey } from "../pg/attempts.js";
+import type { InboxBatchResult } from "../pg/batch-state.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
 import type { Database, TransactionOf } from "../pg/executor.js";
 import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { ConfigError, type Message } from "./broker.js";
-import { inTime, type RecordStore } from "./bookkeeping.js";
+import type { RecordStore } from "./bookkeeping.js";
 import { inboxFlags } from "./flags.js";
-import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
-import { lookUp, withProgress } from "./inbox-progress.js";
-import { supervisorOf, type Work } from "./supervisor.js";
+import type { MessageHandler } from "./handler.js";
+import type { BatchRunner, HandlerCall } from "./handler-call.js";
+import type { InboxAccess } from "./inbox-call.js";
+import { lookUp, lookUpAll } from "./inbox-lookup.js";
+import { inboxRunner } from "./inbox-runner.js";
+import { attemptIn, notRun, supervisorOf } from "./supervisor.js";
+
+/** An item of `withInboxBatch`. Its `index` is its position among the items. */
+export interface MessageItem extends BatchItem {
+  readonly message: Message;
+}
 
 /**
  * Deduplicates with `inbox.run`: the handler's writes and the record of the event commit in one transaction. Any error
@@ -35,28 +45,63 @@ export function withInbox<P extends ConnectionPool>(
   handler: (message: Message, tx: ClientOf<P>, signal: AbortSignal) => ReturnType<Handler>,
 ): MessageHandler {
   const database = poolOf("withInbox", pool);
-  const attempt = async (call: HandlerCall): Promise<Attempt> => {
-    const state: { running?: Promise<unknown> } = {};
-    const work: Work<Attempt> = async (signal, started) => {
-      const run = async (tx: ClientOf<P>, active: AbortSignal): Promise<Awaited<ReturnType<Handler>>> => {
-        call.granted();
-        started();
-        return handler(call.message, tx, active);
-      };
+  const { run } = inboxRunner({
+    ...sideRowsOf(inbox, pool),
+    lookUp: (events, signal) => Promise.all(events.map((event) => lookUp(inbox, pool, event, signal))),
+    apply: (calls, signal, enter) => Promise.all(calls.map(async ({ event, message }): Promise<InboxBatchResult> => {
+      const state = { ran: false };
       try {
-        const result = await inbox.run(pool, call.event, (tx, active) => (state.running = run(tx, active)), { signal });
-        return { outcome: result.decision };
-      } finally {
-        await state.running?.catch(() => undefined); // the inbox does not await a hung handler, but the loop must track it
+        return await inbox.run(pool, event, (tx, active) => {
+          state.ran = true;
+          return enter(async () => handler(message, tx, active));
+        }, { signal });
+      } catch (error) {
+        // A failed commit is also the event's own, or a message that violates a deferred constraint would be retried forever.
+        return { decision: "FAILED", accepted: false, error, run: state.ran ? "OWN" : "NONE" };
       }
-    };
-    try {
-      return await supervisorOf(call).supervise(call.signal, work);
-    } catch (error) {
-      // A failed commit is also FAILED, or a message that violates a deferred constraint would be retried forever.
-      return { outcome: state.running ? "FAILED" : "UNDECIDED", error };
-    }
+    })),
+  });
+  return {
+    ...storeOf(inbox, pool, database),
+    batching: "none",
+    handle: async (call) => {
+      const [attempt = notRun] = run([withRecords(call, inbox, pool)]);
+      return attempt;
+    },
   };
+}
+
+/**
+ * Like `withInbox`, for many messages in one transaction. The loop gathers up to `batchSize` messages, and the handler gets the
+ * new ones in the order of their arrival. It follows the rules of `inbox.runBatch`. An item can also fail with `permanent` or
+ * `unavailable`.
+ */
+export function withInboxBatch<D extends Database>(
+  inbox: DatabaseInbox,
+  db: D,
+  handler: (items: readonly MessageItem[], tx: TransactionOf<D>, signal: AbortSignal) => void | Promise<void>,
+): MessageHandler {
+  const database = poolOf("withInboxBatch", db);
+  const pool = db as ConnectionPool; // a DatabaseInbox takes any database where an Inbox takes a pool
+  const handle: MessageHandler["handle"] = async (call) => attemptIn(runner, withRecords(call, inbox, pool));
+  const runner: BatchRunner = {
+    runsAheadIn: handle,
+    ...inboxRunner({
+      ...sideRowsOf(inbox, pool),
+      lookUp: (events, signal) => lookUpAll(inbox, db, events, signal),
+      apply: (calls, signal, enter) => {
+        const events = calls.map((call) => ({ ...call.event, orderKey: supervisorOf(call).lane ?? "", call }));
+        return inbox.runBatch(db, events, (granted, tx, active) => {
+          const items = granted.map(({ event: { call: { event, message } }, complete, fail }, index) => ({ index, event, message, complete, fail }));
+          return enter(async () => handler(items, tx, active));
+        }, { signal });
+      },
+    }),
+  };
+  return { ...storeOf(inbox, pool, database), batching: "inbox", handle };
+}
+
+function storeOf(inbox: Inbox, pool: ConnectionPool, database: ReturnType<typeof poolOf>): Omit<MessageHandler, "handle"> {
   return {
     retention: async () => {
       await ping(database).catch(failStart);
@@ -64,33 +109,19 @@ export function withInbox<P extends ConnectionPool>(
       return retentionMs === undefined ? undefined : { retentionMs, windowMs: retentionMs };
     },
     flags: inboxFlags(inbox, pool),
-    handle: (call) => guard(inbox, pool, call, attempt),
   };
 }
 
-/** Makes the attempt after the checks for a reused position and for a crash. */
-async function guard(inbox: Inbox, pool: ConnectionPool, call: HandlerCall, attempt: MessageHandler["handle"]): Promise<Attempt> {
+function sideRowsOf(inbox: Inbox & HasSideRows, pool: ConnectionPool): Pick<InboxAccess, "sideRows"> {
+  const open = inbox[sideRowKey];
+  return { sideRows: open && ((events) => open(pool, ...events)) };
+}
+
+function withRecords(call: HandlerCall, inbox: Inbox, pool: ConnectionPool): HandlerCall {
   const supervisor = supervisorOf(call);
   supervisor.rolledBack = true;
   supervisor.records = recordsIn(inbox, pool);
-  const diverted = supervisor.qualified && (await checkReuse(inbox, pool, supervisor.qualified, call));
-  return diverted ?? withProgress(inbox, pool, call, attempt);
-}
-
-/** Returns MISMATCH if the qualified ID has a record, so that the loop switches to it. */
-async function checkReuse(
-  inbox: Inbox,
-  pool: ConnectionPool,
-  qualified: WarifuEvent,
-  call: HandlerCall,
-): Promise<Attempt | undefined> {
-  try {
-    const decision = await inTime(call.signal, (signal) => lookUp(inbox, pool, qualified, signal));
-    supervisorOf(call).reuseCertain = decision === "DUPLICATE";
-    return decision === "DUPLICATE" ? { outcome: "MISMATCH" } : undefined;
-  } catch (error) {
-    return { outcome: "UNDECIDED", error };
-  }
+  return call;
 }
 
 function recordsIn(inbox: Inbox, pool: ConnectionPool): RecordStore {

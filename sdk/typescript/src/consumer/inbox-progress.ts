@@ -1,132 +1,153 @@
-/** Applies the loop's gate to an inbox's attempt, and keeps its crashes and failures in the event's side row. */
+/** Applies the loop's gates to an inbox's calls, and keeps their crashes and failures in the events' side rows. */
 
-import type { Result, WarifuEvent } from "../api/event.js";
 import type { Gate, Progress, Save } from "../api/progress.js";
-import { begin, failed, type HasSideRows, progressOf, type SideRow, sideRowKey, withdrawn } from "../pg/attempts.js";
-import type { ConnectionPool } from "../pg/driver.js";
-import type { Inbox } from "../pg/inbox.js";
+import { type Attempts, begin, failed, progressOf, withdrawn } from "../pg/attempts.js";
 import { inTime } from "./bookkeeping.js";
-import type { Attempt, HandlerCall, MessageHandler } from "./handler.js";
+import { keyOf } from "./finished-runs.js";
+import type { InboxAccess, InboxCall } from "./inbox-call.js";
 import { stranger } from "./qualified-record.js";
-import { type ProgressKeeper, supervisorOf } from "./supervisor.js";
+import { notRun, type ProgressKeeper } from "./supervisor.js";
 
 /** Fills the place of an attempt ID in a parked copy's report. An inbox only numbers its attempts. */
 const noAttemptId = "00000000-0000-0000-0000-000000000000";
 
-interface Context {
-  readonly inbox: Inbox;
-  readonly pool: ConnectionPool;
-  readonly call: HandlerCall;
+type RowsOf = NonNullable<InboxAccess["sideRows"]>;
+
+/** A call that the loop has made with a gate. */
+interface Gated {
+  readonly each: InboxCall;
   readonly keeper: ProgressKeeper;
-  readonly rowOf: (event: Pick<WarifuEvent, "consumer" | "id">) => SideRow;
-  readonly attempt: MessageHandler["handle"];
+  readonly gate: Gate;
+  readonly key: string;
 }
 
-export async function withProgress(
-  inbox: Inbox & HasSideRows,
-  pool: ConnectionPool,
-  call: HandlerCall,
-  attempt: MessageHandler["handle"],
-): Promise<Attempt> {
-  const { progress: keeper } = supervisorOf(call);
-  const [gate, open] = [keeper?.gate, inbox[sideRowKey]];
-  if (keeper === undefined || gate === undefined || open === undefined) return attempt(call);
-  const context: Context = { inbox, pool, call, keeper, attempt, rowOf: (event) => open(pool, event) };
-  if (!keeper.counted) return runFirst(context);
-  const { counting } = keeper;
-  if (counting.has(call.event.id)) return { outcome: "IN_PROGRESS" }; // avoids mistaking a running attempt for a crash
-  counting.add(call.event.id);
-  return runCounted(context, gate).finally(() => counting.delete(call.event.id));
+/**
+ * Counts the calls as crashes before `apply`, and takes that back afterwards. The count needs its own transaction, because a
+ * crash rolls back the handler's. A first delivery is not counted, so that a healthy message costs one transaction.
+ */
+export async function withProgress(access: InboxAccess, calls: readonly InboxCall[], stop: AbortSignal, apply: () => Promise<void>): Promise<void> {
+  const { sideRows } = access;
+  if (sideRows === undefined) return apply();
+  const gated = calls.flatMap((each): Gated[] => {
+    const { progress: keeper } = each.supervisor;
+    const gate = keeper?.gate;
+    return keeper && gate ? [{ each, keeper, gate, key: keyOf(each.call.event) }] : [];
+  });
+  const toCount = gated.filter(({ keeper }) => keeper.counted);
+  const reserved = reserve(toCount);
+  try {
+    await count(sideRows, [...reserved.values()], stop);
+    // A later copy of an event runs under the count of the first.
+    for (const { each, key } of toCount) if (reserved.get(key)?.each.result !== undefined) each.result ??= notRun;
+    await apply();
+    await reportFailures(sideRows, gated.filter(hasFailed));
+    await endCounts(sideRows, gated.filter((call) => call.each.sideRow?.state === "counted" && !hasFailed(call)));
+    await confirmDeferrals(access, gated, stop);
+  } finally {
+    for (const { keeper, key } of reserved.values()) keeper.counting.delete(key);
+  }
 }
 
-/** A first delivery does not look at the side row, so that a healthy message costs one transaction. */
-async function runFirst(context: Context): Promise<Attempt> {
-  const result = await context.attempt(context.call);
-  if (result.outcome !== "FAILED") return result;
-  const found = await join(context).catch(() => undefined); // after an error, the delivery counts alone
-  if (found) await noteFailure(context, found);
-  return result;
+/** A follower's failure is not reported, because it runs again in its turn. */
+function hasFailed({ each }: Gated): boolean {
+  return each.result?.outcome === "FAILED" && each.supervisor.ahead !== true;
+}
+
+/** Returns the first call of each event. It holds back those whose event this worker is running, which would look like a crash. */
+function reserve(calls: readonly Gated[]): Map<string, Gated> {
+  const reserved = new Map<string, Gated>();
+  for (const call of calls) {
+    const { each, keeper: { counting }, key } = call;
+    if (!counting.has(key)) reserved.set(key, call);
+    else if (!reserved.has(key)) each.result = notRun;
+    counting.add(key);
+  }
+  return reserved;
+}
+
+async function count(rowsOf: RowsOf, calls: readonly Gated[], stop: AbortSignal): Promise<void> {
+  // Without a count, a call that may fail open still runs. The inbox reports the error if the database is down.
+  const fail = ({ each, gate }: Gated, error: unknown): [] => {
+    if (gate.failClosed) each.result = { outcome: "UNDECIDED", error };
+    return [];
+  };
+  const resend = async (call: Gated): Promise<Gated[]> => {
+    await call.keeper.resendReport(saveOf(rowsOf));
+    return [call];
+  };
+  const reported = (await Promise.all(calls.map((call) => resend(call).catch((error: unknown) => fail(call, error))))).flat();
+  try {
+    for (const [{ each }, { found, row }] of await update(rowsOf, reported, stop, (stored, { gate }) => begin(stored, gate, Date.now()))) {
+      each.sideRow = { state: row ? "counted" : "deferred", found };
+      if (row === undefined) each.result = notRun;
+    }
+  } catch (error) {
+    for (const call of reported) fail(call, error);
+  }
+}
+
+async function reportFailures(rowsOf: RowsOf, calls: readonly Gated[]): Promise<void> {
+  const uncounted = calls.filter(({ each }) => each.sideRow === undefined);
+  const joined = await update(rowsOf, uncounted, undefined, join).catch(() => undefined); // after an error, each delivery counts alone
+  await Promise.all(calls.map(async (call) => {
+    const found = (call.each.sideRow ?? joined?.get(call))?.found;
+    if (found === undefined) return;
+    const [{ consumer, id }, { attempt }] = [call.each.call.event, found];
+    const grant = { ...stranger, consumer, eventId: id, attemptId: noAttemptId, fence: BigInt(attempt), attempt };
+    await call.keeper.noteFailure(saveOf(rowsOf), grant, found, true);
+  }));
 }
 
 /** Numbers an attempt that has failed without being counted, so that it can be reported. */
-async function join({ rowOf, call }: Context): Promise<Progress | undefined> {
-  let found: Progress | undefined;
-  await inTime(undefined, (signal) => rowOf(call.event).update((stored) => {
-    const row = { ...stored, attempt: stored.attempt + 1 };
-    found = progressOf(row, Date.now());
-    return row;
-  }, signal));
-  return found;
+function join(stored: Attempts): { found: Progress; row: Attempts } {
+  const row = { ...stored, attempt: stored.attempt + 1 };
+  return { found: progressOf(row, Date.now()), row };
+}
+
+/** After an error, a row expires with the retention. */
+async function endCounts(rowsOf: RowsOf, calls: readonly Gated[]): Promise<void> {
+  const isAccepted = ({ each: { result } }: Gated): boolean => result?.outcome === "GRANTED" || result?.outcome === "DUPLICATE";
+  const accepted = calls.filter(isAccepted).map(({ each }) => each.call.event);
+  if (accepted.length > 0) await inTime(undefined, (signal) => rowsOf(accepted).delete(signal)).catch(() => undefined);
+  await update(rowsOf, calls.filter((call) => !isAccepted(call)), undefined, (stored) => ({ row: withdrawn(stored) })).catch(() => undefined);
 }
 
 /**
- * Counts the attempt as a crash before it starts, and takes that back afterwards. The count needs its own transaction, because
- * a crash rolls back the handler's.
- */
-async function runCounted(context: Context, gate: Gate): Promise<Attempt> {
-  const { call, attempt, rowOf } = context;
-  let begun: ReturnType<typeof begin> | undefined;
-  try {
-    await context.keeper.resendReport(saveOf(context));
-    await inTime(call.signal, (signal) => rowOf(call.event).update((stored) => {
-      begun = begin(stored, gate, Date.now());
-      return begun.row;
-    }, signal));
-  } catch (error) {
-    if (gate.failClosed) return { outcome: "UNDECIDED", error };
-    begun = undefined;
-  }
-  if (begun === undefined) return attempt(call); // it reports the error if the database is down
-  if (begun.row === undefined) return confirmDeferral(context, begun.found);
-  const result = await attempt(call);
-  if (result.outcome === "FAILED") await noteFailure(context, begun.found);
-  else await endCount(rowOf(call.event), result).catch(() => undefined); // after an error, the row expires with the retention
-  return result;
-}
-
-function endCount(row: SideRow, { outcome }: Attempt): Promise<void> {
-  const accepted = outcome === "GRANTED" || outcome === "DUPLICATE";
-  return inTime(undefined, (signal) => (accepted ? row.delete(signal) : row.update(withdrawn, signal)));
-}
-
-/**
- * Asks the event's own record. The side row knows neither of a first delivery that has completed the event, nor whether an
+ * Asks the events' own records. A side row knows neither of a first delivery that has completed the event, nor whether an
  * attempt on another worker is still running.
  */
-function confirmDeferral({ inbox, pool, call, keeper }: Context, found: Progress): Promise<Attempt> {
-  return inTime(call.signal, async (signal) => {
-    try {
-      const decision = await lookUp(inbox, pool, call.event, signal);
-      if (decision === undefined) keeper.noteDeferral(found);
-      return { outcome: decision ?? "IN_PROGRESS" };
-    } catch (error) {
-      return signal.aborted ? { outcome: "IN_PROGRESS" } : { outcome: "UNDECIDED", error };
+async function confirmDeferrals(access: InboxAccess, calls: readonly Gated[], stop: AbortSignal): Promise<void> {
+  const deferred = calls.flatMap(({ each, keeper }) =>
+    (each.sideRow?.state === "deferred" && each.supervisor.ahead !== true ? [{ each, keeper, found: each.sideRow.found }] : []));
+  if (deferred.length === 0) return;
+  await inTime(stop, async (signal) => {
+    const answers = await access.lookUp(deferred.map(({ each }) => each.call.event), signal);
+    for (const [i, { each, keeper, found }] of deferred.entries()) {
+      const answer = answers[i];
+      if (answer === undefined) keeper.noteDeferral(found);
+      else if (answer.outcome !== "UNDECIDED" || !signal.aborted) each.result = answer;
+      else each.supervisor.retryAlone = true; // one running attempt must not hold up the lookups of the others
     }
   });
 }
 
-function noteFailure(context: Context, found: Progress): Promise<void> {
-  const [{ consumer, id }, { attempt }] = [context.call.event, found];
-  const grant = { ...stranger, consumer, eventId: id, attemptId: noAttemptId, fence: BigInt(attempt), attempt };
-  return context.keeper.noteFailure(saveOf(context), grant, found, true);
+/** Changes the rows of the calls in one transaction, and returns what `change` has returned for each. */
+async function update<R extends { readonly row?: Attempts | undefined }>(
+  rowsOf: RowsOf,
+  calls: readonly Gated[],
+  stop: AbortSignal | undefined,
+  change: (stored: Attempts, call: Gated) => R,
+): Promise<Map<Gated, R>> {
+  const changes = new Map<Gated, R>();
+  if (calls.length === 0) return changes;
+  await inTime(stop, (signal) => rowsOf(calls.map(({ each }) => each.call.event)).update((stored, index) => {
+    const call = calls[index];
+    return call && changes.set(call, change(stored, call)).get(call)?.row;
+  }, signal));
+  return changes;
 }
 
-function saveOf({ rowOf }: Context): Save {
+function saveOf(rowsOf: RowsOf): Save {
   return ({ consumer, eventId: id, fence }, failure, stop) =>
-    inTime(stop, (signal) => rowOf({ consumer, id }).update((row) => failed(row, Number(fence), failure, Date.now()), signal));
-}
-
-/** Returns the event's decision, or undefined if it has no record. It stores nothing, and waits for a running attempt. */
-export async function lookUp(inbox: Inbox, pool: ConnectionPool, event: WarifuEvent, signal: AbortSignal): Promise<Result["decision"] | undefined> {
-  const state = { absent: false };
-  const rollBack = (): never => {
-    state.absent = true;
-    throw new Error("the event has no record");
-  };
-  try {
-    return (await inbox.run(pool, event, rollBack, { signal })).decision;
-  } catch (error) {
-    if (!state.absent) throw error;
-    return undefined;
-  }
+    inTime(stop, (signal) => rowsOf([{ consumer, id }]).update((row) => failed(row, Number(fence), failure, Date.now()), signal));
 }

@@ -9,7 +9,7 @@ import { movesUnread, recordsRead } from "./delivery/unread.js";
 import { headerOf } from "./event-id.js";
 import type { FailureReport } from "./failure-report.js";
 import type { Window, WindowState } from "./fetch-window.js";
-import { IdentityLostError } from "./handler.js";
+import { type Attempt, IdentityLostError } from "./handler.js";
 import { decodeDeadAttempt, dueField, type Identified } from "./identity.js";
 import type { CallResult, Fields, Lineage, Loop } from "./loop-state.js";
 import type { Trail } from "./outage.js";
@@ -62,6 +62,12 @@ export class Job {
   /** True while the loop waits for a configured function. */
   reading = false;
   paused = false;
+  /** Orders the messages of a batch. */
+  readonly arrival: number;
+  /** It or its batch has failed, so it shares no further batch. */
+  alone = false;
+  /** The accepted outcome from a batch that has taken it along, until its own attempt collects it. */
+  ahead: Attempt | undefined;
 
   constructor(
     readonly loop: Loop,
@@ -73,6 +79,7 @@ export class Job {
     const { settings } = loop;
     this.message = from === "source" ? message : { ...message, topic: headerOf(message, copyHeaders.topic) || loop.topic };
     this.orderKey = orderKey || this.header(eventHeaders.orderKey);
+    this.arrival = loop.stats.received;
     this.bytes = message.body.length;
     const reason = from === "source" ? "" : this.header(copyHeaders.reason);
     const retryAt = from === "parking" ? Number(this.header(copyHeaders.retryAt)) || 0 : 0;

@@ -11,9 +11,10 @@ import { delay, pauseDelays } from "./delivery/delays.js";
 import type { Schedule } from "./delivery/schedule.js";
 import type { Policy } from "./delivery/state.js";
 import type { Window } from "./fetch-window.js";
+import { Gatherer } from "./gather.js";
 import { IsolationLock } from "./isolation-lock.js";
 import { IdGuard } from "./missing-id-guard.js";
-import type { ConsumerStats, Settings } from "./options.js";
+import { type ConsumerStats, type Settings, windowSize } from "./options.js";
 import { Detector } from "./outage-pause.js";
 import { ReadGate } from "./read-gate.js";
 import type { Replay } from "./replay.js";
@@ -26,6 +27,9 @@ const brokerTimeoutMs = 15_000;
 const lateBrokerTimeoutMs = 200;
 const schedulesMax = 4096;
 const lineagesMax = 16_384;
+/** A worker counts as recently started until it has run this many events for each slot of its window, or received this many messages. */
+const freshRuns = 4;
+const freshDeliveries = 10_000;
 
 export type Fields = Readonly<Record<string, unknown>>;
 /** The error of a broker operation, or undefined after a success. */
@@ -75,11 +79,12 @@ export class Loop {
   /** When the broker will have stored the last move of a crashing message, by `performance.now`. */
   settledAt = 0;
   /**
-   * The IDs of the events for which a running attempt has raised the inbox's count of unfinished attempts. A concurrent
+   * The events for which a running attempt has raised the inbox's count of unfinished attempts. A concurrent
    * duplicate must check this set first, or it would mistake the raised count for a crash.
    */
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;
+  readonly gatherer: Gatherer;
   readonly guard: IdGuard;
   readonly detector: Detector;
   rules: Policy;
@@ -110,6 +115,8 @@ export class Loop {
   /** True if the loop could not start at once. */
   afterOutage = false;
   standby = true;
+  /** True once the loop has logged that a batch handler gets no batches. */
+  warnedUnbatched = false;
   /** Set by the first order key that the configuration has made no choice for. */
   orderRefusal: Promise<ConfigError> | undefined;
   /** That of a service handler, once it has been called. */
@@ -125,6 +132,7 @@ export class Loop {
     readonly lasting: Lasting = {},
   ) {
     this.handlers = new Semaphore(settings.concurrency);
+    this.gatherer = new Gatherer(this);
     this.guard = new IdGuard(settings.maxMissingIds);
     this.detector = new Detector(settings);
     const { retryPeriodMs, retryDelayMs, parkDelayMs, maxAttempts, concurrency } = settings;
@@ -144,6 +152,10 @@ export class Loop {
 
   stopped(): boolean {
     return this.stop.signal.aborted;
+  }
+
+  fresh(): boolean {
+    return this.handlerRuns < freshRuns * windowSize(this.settings) && this.stats.received < freshDeliveries;
   }
 
   /** The number of deliveries that were either processed or recognized as duplicates. */

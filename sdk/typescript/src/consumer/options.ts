@@ -19,7 +19,7 @@ export interface ConsumerOptions {
   readonly name: string;
   readonly broker: Broker;
   readonly id: AsyncIdSource;
-  /** Usually the result of `withService` or `withInbox`. */
+  /** Usually the result of `withService`, `withInbox`, `withServiceBatch` or `withInboxBatch`. */
   readonly handler: MessageHandler;
   /**
    * Fingerprints the content, to detect a reused ID. Default: the SHA-256 of the body. Use
@@ -49,13 +49,24 @@ export interface ConsumerOptions {
    * Without either, `run` throws a `ConfigError` before it handles a key.
    */
   readonly unorderedAcrossWorkers?: boolean;
-  /** Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. */
+  /**
+   * Wraps each attempt. `continueTrace` of `@warifu/client/otel` continues the producer's trace. A batch runs outside the
+   * context of its attempts. If an inbox batch takes a message along with an earlier one of its key, that message's attempt
+   * comes after its effect, and only collects the result.
+   */
   readonly around?: <T>(message: Message, run: () => Promise<T>) => Promise<T>;
   /**
    * The maximum number of handlers that run at once. If this is above 1, up to 4,096 more messages can wait for a
-   * retry. Default: 16.
+   * retry. Default: 16, or 2 with batches.
    */
   readonly concurrency?: number;
+  /**
+   * The most messages that one run of a batch handler gets, up to 10,000. The worker fetches up to `concurrency` times as
+   * many. Default: 500.
+   */
+  readonly batchSize?: number;
+  /** How long a message waits for its batch to fill. Default: 100 ms. */
+  readonly batchWaitMs?: number;
   /**
    * How long a message may keep failing before it is dead-lettered. The consumer's redelivery window limits it. Default:
    * one hour, unless `maxAttempts` is set. Then only `maxAttempts` limits the retries.
@@ -77,7 +88,7 @@ export interface ConsumerOptions {
    */
   readonly maxPauseMs?: number;
   /**
-   * The time limit for one run of a `withService` or `withInbox` handler. Exceeding it counts as a failure. The loop
+   * The time limit for one run of a service or inbox handler. Exceeding it counts as a failure. The loop
    * aborts the handler's signal, and abandons a handler that ignores the signal. Default: no limit. Zero is a
    * `ConfigError`.
    *
@@ -162,22 +173,35 @@ export function emptyStats(): ConsumerStats {
 }
 
 type WithoutDefault = "maxMissingIds" | "maxPauseMs" | "skip" | "orderKey" | "singleActive" | "unorderedAcrossWorkers";
+/** `batchSize` is 0 if the consumer has no batches. */
 export type Settings = ConsumerOptions & Required<Omit<ConsumerOptions, WithoutDefault>>;
 
 export const drainTimeoutDefaultMs = 25_000;
 const retryPeriodDefaultMs = 3_600_000;
 /** Stays below RabbitMQ's 30-minute consumer timeout, because the loop holds a parked message until it is due. */
 const parkDelayMaxMs = 900_000;
+/** Leaves room below RabbitMQ's largest prefetch count, for the messages that wait. */
+const windowSizeMax = 20_000;
 
-/** Applies the defaults and validates the options. A serverless function has no broker. */
+/** The number of messages that the worker works on at once. */
+export function windowSize({ concurrency, batchSize }: Pick<Settings, "concurrency" | "batchSize">): number {
+  return concurrency * Math.max(batchSize, 1);
+}
+
+/** Applies the defaults and validates the options. A serverless function has no broker, and gathers no batches. */
 export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, needsBroker = true): O & Omit<Settings, "broker"> {
   const slowestMs = Math.max(o.drainTimeoutMs ?? 0, Number.isFinite(o.handlerTimeoutMs) ? (o.handlerTimeoutMs ?? 0) : 0);
+  const given: Partial<ConsumerOptions> = o; // JavaScript callers can omit anything
+  const batching = given.handler?.batching;
+  const batches = needsBroker && (batching === "service" || batching === "inbox" || (o.batchSize ?? o.batchWaitMs) !== undefined);
   const s = {
     ...o,
     digests: o.digests ?? (async ({ body }: Message) => [await raw(body)]),
     time: o.time ?? (() => undefined),
     around: o.around ?? (<T>(_: Message, run: () => Promise<T>) => run()),
-    concurrency: o.concurrency ?? 16,
+    concurrency: o.concurrency ?? (batches ? 2 : 16),
+    batchSize: batches ? (o.batchSize ?? 500) : 0,
+    batchWaitMs: o.batchWaitMs ?? 100,
     retryPeriodMs: o.retryPeriodMs ?? (o.maxAttempts === undefined ? retryPeriodDefaultMs : 0),
     stallTimeoutMs: o.stallTimeoutMs ?? Math.max(300_000, 2 * slowestMs),
     maxAttempts: o.maxAttempts ?? 5,
@@ -188,13 +212,20 @@ export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, need
     hideEventIds: o.hideEventIds ?? false,
     logger: o.logger ?? console,
   };
-  const given: Partial<ConsumerOptions> = o; // JavaScript callers can omit anything
   const rules: readonly (readonly [boolean, string])[] = [
     [isName(given.name ?? ""), `name must be ${nameLimit}`],
     [!needsBroker || typeof given.broker?.connect === "function", "broker is required"],
     [typeof given.id === "function", "id is required: use messageId(), header() or jsonField()"],
     [typeof given.handler?.handle === "function", "handler is required: use withService() or withInbox()"],
     [Number.isInteger(s.concurrency) && s.concurrency >= 1 && s.concurrency <= 10_000, "concurrency must be 1-10000"],
+    [!batches || batching !== "none", "batchSize and batchWaitMs need a batch handler: use withServiceBatch() or withInboxBatch()"],
+    [!batches || (Number.isInteger(s.batchSize) && s.batchSize >= 1 && s.batchSize <= 10_000), "batchSize must be 1-10000"],
+    [!batches || windowSize(s) <= windowSizeMax, `concurrency times batchSize must be at most ${windowSizeMax}`],
+    [s.batchWaitMs >= 0 && Number.isFinite(s.batchWaitMs), "batchWaitMs must be finite and not negative"],
+    [
+      batching !== "service" || s.concurrency !== 1 || s.batchSize <= 1,
+      "concurrency 1 keeps the order of the source, which a bulk call cannot; set it to at least 2, and use orderKey for messages that need an order",
+    ],
     [s.maxAttempts >= 1, "maxAttempts must be at least 1"],
     [s.retryPeriodMs >= 0 && Number.isFinite(s.retryPeriodMs), "retryPeriodMs must be finite and not negative"],
     [s.stallTimeoutMs > 0, "stallTimeoutMs must be positive"],

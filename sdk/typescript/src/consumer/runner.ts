@@ -87,6 +87,7 @@ async function awaitTurn(job: Job, limitMs: number): Promise<Input> {
     return { kind: "elapsed" };
   }
   if (turn !== undefined) {
+    if (!turn.signal.aborted) loop.gatherer.addFollower(job.window.lane(job)[0]);
     await sleepUnless(Infinity, [turn.signal, job.delivery.revoked, loop.abandon.signal]);
     job.readyTick = loop.detector.tick();
   }

@@ -28,7 +28,7 @@ export class Subscriber {
     private readonly from: Origin,
     private readonly maxInFlight: number,
   ) {
-    this.window = new Window(maxInFlight);
+    this.window = new Window(maxInFlight, loop.settings.concurrency === 1);
     loop.windows[from] = this.window;
   }
 

@@ -8,6 +8,7 @@ import type { Gate, Progress, Save } from "../api/progress.js";
 import { version } from "../version.js";
 import type { RecordStore } from "./bookkeeping.js";
 import { ConfigError } from "./broker.js";
+import type { Attempt, BatchRunner, HandlerCall } from "./handler-call.js";
 
 /** The abort reason of a handler's signal when the handler exceeds `handlerTimeoutMs`. */
 export class HandlerTimeoutError extends Error {
@@ -15,8 +16,11 @@ export class HandlerTimeoutError extends Error {
 }
 brand(HandlerTimeoutError, "HandlerTimeoutError");
 
-/** One supervised handler run. It must call `started` just before the user's handler, to start the timeout. */
-export type Work<T> = (signal: AbortSignal, started: () => void) => Promise<T>;
+/**
+ * Supervised work. It must call `started` just before each run of the user's handler, to start the timeout. It calls `ended`
+ * after a run if it may then wait for another.
+ */
+export type Work<T> = (signal: AbortSignal, started: () => void, ended: () => void) => Promise<T>;
 
 export type ServiceClient = Pick<Client, "do" | "policy" | "observing"> & Partial<Pick<Client, "unprotected" | "complete" | "extend" | "release">>;
 
@@ -26,7 +30,7 @@ export interface ProgressKeeper {
   readonly gate: Gate | undefined;
   /** Whether an inbox must apply the gate and count the attempt, which costs two more transactions. */
   readonly counted: boolean;
-  /** The IDs of the events whose running attempts an inbox has counted. */
+  /** The events whose running attempts an inbox has counted. */
   readonly counting: Set<string>;
   /** Precedes a claim. It returns undefined if there is no report. After a rejection, a deferral of that claim proves nothing. */
   resendReport(save: Save): Promise<void> | undefined;
@@ -47,6 +51,12 @@ export interface Supervisor {
   readonly deadline?: AbortSignal;
   /** The event under its qualified ID, if its own ID depends on a position that the broker can reuse. */
   readonly qualified?: WarifuEvent | undefined;
+  /** The calls of a lane must take effect in order. It is "" if the message has no order. */
+  readonly lane?: string;
+  /** True if the message runs ahead of its turn. Only an accepted outcome then counts. See run-ahead.ts. */
+  readonly ahead?: boolean;
+  /** Set if the event's batch has failed without showing which event is bad. */
+  retryAlone?: boolean;
   /** Set if the handler failed and may have had an effect. */
   outcomeUnknown?: boolean;
   /** Set if a MISMATCH can only mean a reused position. */
@@ -56,6 +66,8 @@ export interface Supervisor {
   records?: RecordStore;
   /** Throws when it is set. The handlers of 0.2.0 do not check `version`, but they set this before they claim. */
   record?: unknown;
+  /** Passes the call to the attempt's batch. It returns undefined if the attempt has none. */
+  share?(runner: BatchRunner, call: HandlerCall): Promise<Attempt> | undefined;
   /** In observe mode, records an outcome that the message was parked with. With a result, the handler must not run. */
   handOver?(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined;
   /**
@@ -87,5 +99,15 @@ export function mixedVersionsError(): ConfigError {
 export function supervisorOf(call: { readonly granted: () => void; readonly [supervisorKey]?: Supervisor }): Supervisor {
   const supervisor = call[supervisorKey];
   if (supervisor !== undefined && supervisor.version !== version) throw mixedVersionsError();
-  return supervisor ?? { version, supervise: (signal, work) => work(signal, () => undefined) };
+  return supervisor ?? { version, supervise: (signal, work) => work(signal, () => undefined, () => undefined) };
 }
+
+/** Makes the attempt in its batch, or else as a batch of one. */
+export async function attemptIn(runner: BatchRunner, call: HandlerCall): Promise<Attempt> {
+  const attempt = supervisorOf(call).share?.(runner, call) ?? runner.run([call])[0];
+  if (attempt === undefined) throw new Error("the batch has no outcome for the call");
+  return attempt;
+}
+
+/** Ends an attempt that has had no effect and no failure of its own. The loop repeats it after a short wait. */
+export const notRun: Attempt = { outcome: "IN_PROGRESS" };

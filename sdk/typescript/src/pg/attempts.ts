@@ -22,10 +22,10 @@ export interface Attempts {
   readonly note: string;
 }
 
-/** Each method has its own transaction. Neither retries a failed commit, which could count an attempt twice. */
-export interface SideRow {
-  /** Locks the row, and writes what `change` returns, if anything. `change` runs again after a conflict. */
-  update(change: (row: Attempts) => Attempts | undefined, signal: AbortSignal): Promise<void>;
+/** The rows of distinct events. Each method is one transaction. Neither retries a failed commit, which could count an attempt twice. */
+export interface SideRows {
+  /** Locks the rows, and writes what `change` returns for each event, if anything. `change` runs again after a conflict. */
+  update(change: (row: Attempts, index: number) => Attempts | undefined, signal: AbortSignal): Promise<void>;
   delete(signal: AbortSignal): Promise<void>;
 }
 
@@ -34,7 +34,7 @@ export const sideRowKey: unique symbol = Symbol.for("warifu.sideRow");
 
 /** Only an inbox from `createInbox` has side rows. */
 export interface HasSideRows {
-  readonly [sideRowKey]?: (pool: Database, event: Pick<WarifuEvent, "consumer" | "id">) => SideRow;
+  readonly [sideRowKey]?: (pool: Database, ...events: Pick<WarifuEvent, "consumer" | "id">[]) => SideRows;
 }
 
 /** Takes the place of the next run's time. */

@@ -13,8 +13,9 @@ import type { Database, Transaction, TransactionOf } from "./executor.js";
 import type { InboxConfig, Settings } from "./config.js";
 import { settingsOf } from "./config.js";
 import { invalid } from "./validate.js";
-import { type RunContext, runEvent, sideRow } from "./run.js";
+import { type RunContext, runEvent } from "./run.js";
 import { type InboxBatchHandler, runBatch } from "./run-batch.js";
+import { sideRows } from "./side-rows.js";
 import { sweepOnce, sweepUntil } from "./sweep.js";
 import type { Dialect } from "./statements.js";
 import { ddl } from "./statements.js";
@@ -226,7 +227,7 @@ function inboxOf(settings: Settings, tenant: string): DatabaseInbox & HasSideRow
   const contextOf = (options: DeliveryOptions | undefined): RunContext => ({ settings, tenant, signal: options?.signal });
   // The casts are safe, because each handler gets the caller's own events, and a transaction of the caller's database.
   return {
-    [sideRowKey]: (pool, event) => sideRow(poolOf("inbox: run", pool), { settings, tenant }, event),
+    [sideRowKey]: (pool, ...events) => sideRows(poolOf("inbox: run", pool), { settings, tenant }, events),
     retentionMs: settings.retentionMs,
     apply: async (tx, event, handler, options) =>
       applyInTransaction(contextOf(options), tx, event, handler as InboxHandler<object>),

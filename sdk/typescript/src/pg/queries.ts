@@ -123,21 +123,24 @@ WHERE key_hash = ANY ($2::BYTEA[])
   AND expires_at <= now() - $1::INT8 * INTERVAL '1 microsecond' AND outcome > 0`;
 
 /**
- * Locks an event's side row, and returns it. `metadata` holds the crashes, and `content_type` the rest. The row has an outcome,
- * because the sweep deletes only rows that have one.
+ * Locks the side rows of distinct events in the order of their keys, and returns them. `metadata` holds the crashes, and
+ * `content_type` the rest. A row has an outcome, because the sweep deletes only rows that have one.
  */
 export const sideLock = `\
 INSERT INTO warifu_inbox AS i (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
-VALUES (
-  $1::BYTEA, $2::TEXT, $3::TEXT, $4::TEXT, '{}',
-  2, 0, '', '0', now(), now() + $5::INT8 * INTERVAL '1 microsecond')
+SELECT e.key_hash, $2::TEXT, e.consumer, e.event_id, '{}',
+  2, 0, '', '0', now(), now() + $5::INT8 * INTERVAL '1 microsecond'
+FROM unnest($1::BYTEA[], $3::TEXT::TEXT[], $4::TEXT::TEXT[]) AS e (key_hash, consumer, event_id)
+ORDER BY e.key_hash
 ON CONFLICT (key_hash) DO UPDATE SET expires_at = excluded.expires_at
-RETURNING metadata, content_type`;
+RETURNING encode(key_hash, 'hex') AS key_hex, metadata, content_type`;
 
 export const sidePut = `\
-UPDATE warifu_inbox SET metadata = $2::TEXT, content_type = $3::TEXT WHERE key_hash = $1::BYTEA`;
+UPDATE warifu_inbox AS i SET metadata = e.crashes, content_type = e.state
+FROM unnest($1::BYTEA[], $2::TEXT::TEXT[], $3::TEXT::TEXT[]) AS e (key_hash, crashes, state)
+WHERE i.key_hash = e.key_hash`;
 
 export const sideDelete = `\
-DELETE FROM warifu_inbox WHERE key_hash = $1::BYTEA`;
+DELETE FROM warifu_inbox WHERE key_hash = ANY ($1::BYTEA[])`;

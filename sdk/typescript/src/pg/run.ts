@@ -6,7 +6,6 @@ import type { WarifuEvent } from "../api/event.js";
 import type { InboxHandler, InboxResult } from "./apply.js";
 import { type Decision, type Entry, entryOf, keysOf } from "./admission.js";
 import { applyEvent, checkHandler, resultOf } from "./apply.js";
-import { decodeAttempts, encodeAttempts, type SideRow } from "./attempts.js";
 import { cancelStatement, checkCancellable } from "./cancel.js";
 import type { Answer, ConnectionPool, PooledClient, QueryFn } from "./driver.js";
 import { isExecutor } from "./database.js";
@@ -14,8 +13,7 @@ import type { Executor } from "./executor.js";
 import { readBack, transactThrough } from "./executor-transaction.js";
 import { DeadlineError, endTimeoutMs, supervise, withTimeout, abortError, throwIfAborted, unlessAborted } from "./deadline.js";
 import { isTxEnded } from "./driver.js";
-import { microseconds, type Settings } from "./config.js";
-import { keyHash } from "./columns.js";
+import type { Settings } from "./config.js";
 import { rowReader } from "./record.js";
 import { type SecondRound, inRounds } from "./rejection.js";
 import { CommitError, isRejectedCommit, isRetryable } from "./retry.js";
@@ -42,32 +40,6 @@ export async function runEvent(pool: Pool, run: RunContext, event: WarifuEvent, 
     commitEvents(pool, { ...run, settings: second?.settings ?? run.settings }, (session) =>
       applyEvent(session, entry, second?.handler ?? handler));
   return resultOf(await retry(run, true, () => inRounds(run.settings, round)));
-}
-
-/** Returns an event's side row, which has the same format as the Go SDK's. */
-export function sideRow(pool: Pool, { settings, tenant }: Omit<RunContext, "signal">, event: WarifuEvent): SideRow {
-  const { sideLock, sidePut, sideDelete } = settings.statements;
-  const consumer = `${event.consumer}#attempts`; // cannot collide: real consumer names never contain "#"
-  const transaction = async (signal: AbortSignal, work: (query: QueryFn, key: unknown) => Promise<unknown>): Promise<void> => {
-    const key = Buffer.from(keyHash(tenant, { consumer, id: event.id }), "hex");
-    await retry({ settings, signal }, false, () => runStatements(pool, signal, (query) => work(query, key)));
-  };
-  return {
-    update: (change, signal) => {
-      const state = { unchanged: false };
-      const columns = [tenant, consumer, event.id.replaceAll("\0", "\uFFFD"), microseconds(settings.retentionMs)];
-      return transaction(signal, async (query, key) => {
-        const column = rowReader((await query(sideLock, [key, ...columns])).rows[0]);
-        const row = change(decodeAttempts(Number(column("metadata")), column("content_type")));
-        state.unchanged = row === undefined;
-        if (row === undefined) throw new Error("the side row stays as it is"); // rolls back the lock, which may have inserted it
-        return query(sidePut, [key, String(row.crashes), encodeAttempts(row)]);
-      }).catch((error: unknown) => {
-        if (!state.unchanged) throw error;
-      });
-    },
-    delete: (signal) => transaction(signal, (query, key) => query(sideDelete, [key])),
-  };
 }
 
 /** Runs the SDK's own statements in one transaction, and commits unless `work` throws. */

@@ -2,7 +2,7 @@ import { expect } from "vitest";
 import { type Gate, type LoopCall, loopCallKey } from "../../src/api/progress.js";
 import { withInbox } from "../../src/consumer.js";
 import type { Recovery } from "../../src/index.js";
-import { type Attempts, begin, decodeAttempts, type SideRow, sideRowKey } from "../../src/pg/attempts.js";
+import { type Attempts, begin, decodeAttempts, type SideRows, sideRowKey } from "../../src/pg/attempts.js";
 import type { ConnectionPool } from "../../src/pg/driver.js";
 import type { Inbox } from "../../src/pg/inbox.js";
 import { advanceSeconds, type setupConsumer } from "./setup.js";
@@ -43,8 +43,8 @@ export function fakeInbox(env: Env, beforeEffect: () => unknown = () => undefine
     state.completed = true;
     return { decision: "GRANTED" };
   };
-  const sideRow: SideRow = {
-    update: (change) => Promise.resolve(void (state.row = change(stored()) ?? state.row)),
+  const sideRow: SideRows = {
+    update: (change) => Promise.resolve(void (state.row = change(stored(), 0) ?? state.row)),
     delete: () => Promise.resolve(void (state.row = undefined)),
   };
   const pool = { connect: () => Promise.resolve({ release: () => undefined }) } as unknown as ConnectionPool;

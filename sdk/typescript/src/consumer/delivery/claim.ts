@@ -4,7 +4,7 @@ import { delay, pauseDelays, pollDelays } from "./delays.js";
 import type { Effect, Gate, Isolation } from "./effect.js";
 import { giveUp } from "./give-up.js";
 import type { Machine } from "./machine.js";
-import type { Phase } from "./state.js";
+import type { Phase, State } from "./state.js";
 
 /** About a second, by which time the other attempt has usually finished. */
 const yieldAfterPolls = 6;
@@ -23,7 +23,7 @@ export function claim(m: Machine, gate = noCrashes): Effect {
   if (isolation === "alone" || isolation === "last-try") m.signal("log-runs-alone");
   state.claimed = true;
   const { crashesMax, restart, expectedAttempt } = gate;
-  const [failClosed, counted] = [mustFailClosed(m), mayHaveProgress(m)];
+  const [failClosed, counted] = [mustFailClosed(m), mayHaveProgress(state, worker.fresh)];
   return m.await("claiming", { kind: "claim", crashesMax, restart, expectedAttempt, isolation, failClosed, counted });
 }
 
@@ -47,9 +47,14 @@ export function mustFailClosed(m: Machine): boolean {
 }
 
 /** Whether the event may have failed or crashed before. Some brokers do not count deliveries. */
-function mayHaveProgress({ state: { message, ran, attempt, crashes }, worker }: Machine): boolean {
-  const redelivered = message.origin !== "source" || message.count > 1 || (message.count === 0 && worker.fresh);
+export function mayHaveProgress({ message, ran, attempt, crashes }: State, fresh: boolean): boolean {
+  const redelivered = message.origin !== "source" || message.count > 1 || (message.count === 0 && fresh);
   return redelivered || ran || attempt > 0 || crashes > 0;
+}
+
+/** Whether the delivery waits for its turn, and would then claim with `noCrashes`. A batch that keeps the order may run it earlier. */
+export function mayRunAhead({ phase, identity, message, schedule }: State): boolean {
+  return phase === "queued" && identity === "identified" && message.origin === "source" && schedule.next === 0;
 }
 
 /** Waits for another attempt, or for Warifu while other messages may run unprotected. */

@@ -1,0 +1,112 @@
+/**
+ * Gathers attempts into batches. A batch is a set of attempts that share one handler slot. They gather before they claim, so
+ * no lease is held while a batch fills. batch-rounds.ts has what follows.
+ */
+
+import { after } from "../runtime/clock.js";
+import { BatchRounds } from "./batch-rounds.js";
+import type { Delivery } from "./broker.js";
+import type { IsolationLock } from "./isolation-lock.js";
+import type { Settings } from "./options.js";
+import { type Semaphore, sleepUnless } from "./wait.js";
+
+/** Even an overdue batch waits this long. The messages of a backlog are all overdue, and get their turns one by one. */
+const fillMinMs = 2;
+
+/** The part of the loop that batches use. */
+interface Worker {
+  readonly settings: Settings;
+  readonly stop: AbortController;
+  readonly abort: AbortController;
+  readonly handlers: Semaphore;
+  readonly isolation: IsolationLock;
+  readonly lastTry: IsolationLock;
+}
+
+interface Member {
+  readonly dueAt: number;
+  readonly delivery: Delivery;
+}
+
+class Gathering {
+  readonly members = new Set<Member>();
+  /** The messages that wait behind the members. They count towards the size, because they cannot join by themselves. */
+  followers = 0;
+  /** Aborts when the batch should wait only for its slot. */
+  readonly ready = new AbortController();
+  /** Aborts once `rounds` is set. */
+  readonly started = new AbortController();
+  rounds: BatchRounds | undefined;
+  #readyAt = Infinity;
+  #stopTimer: (() => void) | undefined;
+
+  /** Makes the batch ready at this time of `performance.now`, unless it is ready earlier. */
+  readyBy(time: number): void {
+    const now = performance.now();
+    const at = Math.max(time, now + fillMinMs);
+    if (at >= this.#readyAt || this.ready.signal.aborted) return;
+    this.#readyAt = at;
+    this.#stopTimer?.();
+    this.#stopTimer = after(at - now, () => this.setReady());
+  }
+
+  setReady(): void {
+    this.#stopTimer?.();
+    this.ready.abort(null);
+  }
+}
+
+export class Gatherer {
+  #open: Gathering | undefined;
+
+  constructor(private readonly worker: Worker) {}
+
+  /** Waits for the member's batch to start. The member must then leave it. Returns undefined if the message is taken back first. */
+  async join(member: Member, followers: number): Promise<BatchRounds | undefined> {
+    const { batchSize, batchWaitMs } = this.worker.settings;
+    const batch = (this.#open ??= this.#begin());
+    batch.members.add(member);
+    batch.readyBy(member.dueAt + batchWaitMs);
+    this.#addFollowers(batch, followers);
+    if (batch.members.size === batchSize) {
+      this.#open = undefined;
+      batch.setReady();
+    }
+    await sleepUnless(Infinity, [batch.started.signal, member.delivery.revoked]);
+    batch.members.delete(member);
+    return batch.rounds;
+  }
+
+  /** Counts a message that has begun to wait behind `first`. */
+  addFollower(first: Member | undefined): void {
+    if (first && this.#open?.members.has(first) === true) this.#addFollowers(this.#open, 1);
+  }
+
+  #addFollowers(batch: Gathering, count: number): void {
+    batch.followers += count;
+    if (batch.members.size + batch.followers >= this.worker.settings.batchSize) batch.readyBy(0);
+  }
+
+  #begin(): Gathering {
+    const batch = new Gathering();
+    void this.#serve(batch);
+    return batch;
+  }
+
+  /** The batch goes on filling until it has its slot. A stop starts it, and only the end of the drain ends its waits. */
+  async #serve(batch: Gathering): Promise<void> {
+    const { settings, stop, abort, handlers, isolation, lastTry } = this.worker;
+    await sleepUnless(Infinity, [batch.ready.signal, stop.signal]);
+    batch.setReady();
+    const hasSlot = await handlers.acquire([abort.signal]);
+    const leave = await lastTry.enter(abort.signal);
+    const unlock = await isolation.enter(abort.signal);
+    if (this.#open === batch) this.#open = undefined;
+    batch.rounds = new BatchRounds(batch.members.size, settings);
+    batch.started.abort(null);
+    await batch.rounds.run();
+    unlock();
+    leave();
+    if (hasSlot) handlers.release();
+  }
+}
