@@ -26,7 +26,7 @@ export function orderKeyOf(key: string | null | undefined): string | undefined {
   return key === "" || key === null ? undefined : key;
 }
 
-/** Groups events into waves that run one after another. Each event comes after the earlier ones of its key and its earlier copies. */
+/** Groups events into waves that run in turn. Each event comes after the earlier ones of its key, and its earlier copies. */
 export function planWaves<P extends Position>(events: readonly P[]): P[][] {
   const waves: P[][] = [];
   const nextOfKey = new Map<string | undefined, number>();

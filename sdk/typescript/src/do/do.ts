@@ -79,7 +79,8 @@ export async function runGranted(
   options: ClaimOptions | undefined,
   handler: Handler,
 ): Promise<Applied> {
-  const renewer = new LeaseRenewer(context, grant, options?.leaseMs, scope.signal, options?.renewUntilMs, renewalGroupOf(options));
+  const { leaseMs, renewUntilMs } = options ?? {};
+  const renewer = new LeaseRenewer(context, grant, leaseMs, scope.signal, renewUntilMs, renewalGroupOf(options));
   if (renewer.signal.aborted) {
     // The grant arrived too late to start the handler.
     await renewer.stop();

@@ -30,7 +30,7 @@ export type Decision = Applied | Duplicate | Mismatch | TooOld | InDoubt | Faile
 /** What the table says about some entries. Each is in one of `fresh`, `copies` and `decided`. */
 export interface Admission<E extends Entry> {
   /** The entries whose records this transaction has inserted, in their order. */
-  fresh: E[];
+  readonly fresh: E[];
   /** The later copies of those. */
   readonly copies: E[];
   readonly decided: Map<E, Decision>;
@@ -60,12 +60,15 @@ export async function admit<E extends Entry>(session: Session, entries: readonly
     const existing = open.filter(({ key }) => !inserted.has(key));
     const deleted = await admitExisting(session, existing, column("synchronous") === "true", admission);
     open = [...again, ...deleted];
-    if (open.length > 0) continue;
-    if (tries > 1) admission.fresh = entries.filter(Set.prototype.has, new Set(admission.fresh));
-    return admission;
+    if (open.length === 0) return tries === 1 ? admission : inListOrder(admission, entries);
   }
   // The SQLSTATE of a serialization failure, so that the caller's retry logic recognizes the error.
   throw Object.assign(new Error("inbox: the record was deleted concurrently; retry the transaction"), { code: "40001" });
+}
+
+function inListOrder<E extends Entry>(admission: Admission<E>, entries: readonly E[]): Admission<E> {
+  const fresh = new Set(admission.fresh);
+  return { ...admission, fresh: entries.filter((entry) => fresh.has(entry)) };
 }
 
 function firstCopies<E extends Entry>(entries: readonly E[]): E[] {
@@ -77,7 +80,12 @@ export function keysOf(entries: readonly Entry[]): string {
   return bytesArray(entries.map(({ key }) => key));
 }
 
-export function insert({ settings, tenant }: Session, entries: readonly Entry[], succeeded: boolean, query: QueryFn): Promise<Answer> {
+export function insert(
+  { settings, tenant }: Session,
+  entries: readonly Entry[],
+  succeeded: boolean,
+  query: QueryFn,
+): Promise<Answer> {
   return query(settings.statements.insert, [
     keysOf(entries),
     tenant,
@@ -106,13 +114,14 @@ async function admitNew<E extends Entry>(session: Session, entries: readonly E[]
   }
   if (refused.size === 0) return again;
   const { rowCount } = await session.query(session.settings.statements.forget, [bytesArray([...refused])]);
-  if (rowCount !== refused.size) throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
-  return again;
+  if (rowCount === refused.size) return again;
+  throw new Error("inbox: cannot remove the record of an event that is too old: the record is missing");
 }
 
 function refuseTime(event: WarifuEvent, database: Date, local: Date, retentionMs: number): TooOld | Failed | undefined {
   try {
-    return isTooOldByBoth(event.time, database, local, retentionMs + sweepGraceMs) ? { decision: "TOO_OLD", ...notAccepted } : undefined;
+    const tooOld = isTooOldByBoth(event.time, database, local, retentionMs + sweepGraceMs);
+    return tooOld ? { decision: "TOO_OLD", ...notAccepted } : undefined;
   } catch (error) {
     return { decision: "FAILED", accepted: false, error };
   }

@@ -12,11 +12,15 @@ import { classifyHandlerError, sqlState } from "./retry.js";
 import type { Session, TxHandler } from "./session.js";
 import { TransactionControlError, withoutTransactionControl } from "./transaction-control.js";
 
-/** Runs the handler for the fresh entries, and returns a valid completion for each. An error undoes the records and the writes. */
+/** Runs the handler for the fresh entries, and returns a valid completion for each. An error undoes records and writes. */
 export type Effect<E extends Entry> = (admission: Admission<E>, run: HandlerRun) => Promise<readonly Completion[]>;
 
 /** Applies the effect if some entries are new, and returns a decision for each entry. */
-export async function applyEvents<E extends Entry>(session: Session, entries: readonly E[], effect: Effect<E>): Promise<Map<E, Decision>> {
+export async function applyEvents<E extends Entry>(
+  session: Session,
+  entries: readonly E[],
+  effect: Effect<E>,
+): Promise<Map<E, Decision>> {
   const run = new HandlerRun(session);
   try {
     const admission = await admit(session, entries);
@@ -81,8 +85,13 @@ export class HandlerRun {
   }
 }
 
-async function applyFresh<E extends Entry>(session: Session, admission: Admission<E>, effect: Effect<E>, run: HandlerRun): Promise<void> {
-  const { fresh, copies, decided, succeeded, began } = admission;
+async function applyFresh<E extends Entry>(
+  session: Session,
+  admission: Admission<E>,
+  effect: Effect<E>,
+  run: HandlerRun,
+): Promise<void> {
+  const { fresh, succeeded, began } = admission;
   if (succeeded) await session.query(forbidCommit);
   const completions = await effect(admission, run);
   if (run.inSavepoint) await session.query(savepoint.release);
@@ -97,7 +106,19 @@ async function applyFresh<E extends Entry>(session: Session, admission: Admissio
   if (complete && succeeded) await session.query(allowCommit).catch(noteMissingCursor);
   run.checkLateQueries();
   if (!complete) throw new Error(missingRecord);
-  for (const { entry, stored } of outcomes) decided.set(entry, { decision: "GRANTED", accepted: true, stored, expiresAt: undefined });
+  decide(outcomes, admission);
+}
+
+interface Outcome<E> {
+  readonly entry: E;
+  readonly stored: Stored;
+}
+
+/** Decides the fresh entries and their copies. */
+function decide<E extends Entry>(outcomes: readonly Outcome<E>[], { copies, decided }: Admission<E>): void {
+  for (const { entry, stored } of outcomes) {
+    decided.set(entry, { decision: "GRANTED", accepted: true, stored, expiresAt: undefined });
+  }
   if (copies.length === 0) return;
   const byKey = new Map(outcomes.map((outcome) => [outcome.entry.key, outcome]));
   for (const copy of copies) {
@@ -111,7 +132,7 @@ const missingRecord =
   "inbox: cannot store the outcome: the record is missing; the handler ended the transaction or rolled back to an earlier savepoint";
 
 /** Returns false if a record is missing. */
-async function store(session: Session, outcomes: readonly { entry: Entry; stored: Stored }[], succeeded: boolean): Promise<boolean> {
+async function store(session: Session, outcomes: readonly Outcome<Entry>[], succeeded: boolean): Promise<boolean> {
   if (outcomes.length === 0) return true;
   const keys = keysOf(outcomes.map(({ entry }) => entry));
   const columns = completionColumns(outcomes.map(({ stored }) => stored));

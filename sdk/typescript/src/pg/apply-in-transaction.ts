@@ -45,7 +45,12 @@ export async function applyInTransaction(
 }
 
 /** Applies an event in a library's transaction. The commit guard's savepoint also serves to undo a rejected event. */
-function applyInLibrary(session: Session, entry: Entry, handler: InboxHandler<object>, checkOverlap: () => void): Promise<InboxResult> {
+function applyInLibrary(
+  session: Session,
+  entry: Entry,
+  handler: InboxHandler<object>,
+  checkOverlap: () => void,
+): Promise<InboxResult> {
   return failCommitOnError(session.tx, session.settings.statements.poison, () =>
     inRounds(session.settings, async (second) => {
       if (second !== undefined) await session.query(savepoint.undoApply).then(checkOverlap);

@@ -44,7 +44,8 @@ function outcomeOfCompletion(completion: Completion, keepRejectedWrites: boolean
   } catch (error) {
     return { kind: "failed", error };
   }
-  return completion.outcome === "REJECTED" && !keepRejectedWrites ? { kind: "rejected", completion } : { kind: "completed", completion };
+  if (completion.outcome === "REJECTED" && !keepRejectedWrites) return { kind: "rejected", completion };
+  return { kind: "completed", completion };
 }
 
 /** As for a single event, a mark applies only to this handler, and not to one that encloses the call. */

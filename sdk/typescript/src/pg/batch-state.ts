@@ -40,7 +40,8 @@ export class BatchState<E extends WarifuEvent> {
     for (const [index, event] of events.entries()) {
       try {
         const { key, digests } = entryOf(tenant, event);
-        this.members.push({ event, key, digests, index, identity: key, orderKey: orderKeyOf(event.orderKey), rejection: undefined });
+        const orderKey = orderKeyOf(event.orderKey);
+        this.members.push({ event, key, digests, index, identity: key, orderKey, rejection: undefined });
       } catch (error) {
         this.results[index] = { decision: "FAILED", accepted: false, error, run: "NONE" };
       }

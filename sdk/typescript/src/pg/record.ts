@@ -106,7 +106,8 @@ export function storedOf(c: Completion, maxBody: number, completedAt: Date): Sto
 
 /** Whether a record that was inserted as succeeded already has this completion. */
 export function isBareSuccess({ outcome, omitted, body, contentType, metadata }: Stored): boolean {
-  return outcome === "SUCCEEDED" && omitted === "NONE" && body.length === 0 && contentType === "" && encodeMetadata(metadata) === "";
+  if (outcome !== "SUCCEEDED" || omitted !== "NONE") return false;
+  return body.length === 0 && contentType === "" && Object.keys(metadata).length === 0;
 }
 
 /** Returns completions as array parameters, in the order of the UPDATE that stores them. The caller prepends the rows' keys. */

@@ -35,7 +35,12 @@ export interface RunContext {
 }
 
 /** Implements `Inbox.run`. */
-export async function runEvent(pool: Pool, run: RunContext, event: WarifuEvent, handler: InboxHandler<object>): Promise<InboxResult> {
+export async function runEvent(
+  pool: Pool,
+  run: RunContext,
+  event: WarifuEvent,
+  handler: InboxHandler<object>,
+): Promise<InboxResult> {
   const entry = entryOf(run.tenant, event);
   checkHandler(handler);
   const round = (second?: SecondRound): Promise<Map<Entry, Decision>> =>
@@ -146,7 +151,11 @@ function commitOn<E extends Entry>(pool: ConnectionPool, run: RunContext, apply:
   });
 }
 
-async function commitThrough<E extends Entry>(executor: Executor<object>, run: RunContext, apply: Apply<E>): Promise<Map<E, Decision>> {
+async function commitThrough<E extends Entry>(
+  executor: Executor<object>,
+  run: RunContext,
+  apply: Apply<E>,
+): Promise<Map<E, Decision>> {
   const decisions = await transactThrough(executor, run.signal, ({ tx, client, query }) =>
     apply({
       ...run,
@@ -165,7 +174,11 @@ async function commitThrough<E extends Entry>(executor: Executor<object>, run: R
  * Reads the new records back. If a query that the handler did not await fails just before the COMMIT, PostgreSQL rolls back
  * instead, and the libraries still report success.
  */
-async function confirmCommit(executor: Executor<object>, settings: Settings, decisions: ReadonlyMap<Entry, Decision>): Promise<void> {
+async function confirmCommit(
+  executor: Executor<object>,
+  settings: Settings,
+  decisions: ReadonlyMap<Entry, Decision>,
+): Promise<void> {
   const granted = [...decisions].flatMap(([entry, result]) => (result.decision === "GRANTED" ? [{ entry, ...result }] : []));
   if (granted[0] === undefined) return;
   const values = [keysOf(granted.map(({ entry }) => entry)), String(granted[0].stored.completedAt?.getTime())];
