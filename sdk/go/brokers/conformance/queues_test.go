@@ -48,6 +48,7 @@ type queueOptions struct {
 	exists          bool                    // the test has created it on Kafka, RabbitMQ or Redis
 	server          func() (*server, error) // replaces the shared one
 	sizeLimit       int                     // bytes; 0 is the broker's default
+	maxAckPending   int                     // of a JetStream source
 	rabbitArguments amqp.Table              // of the source
 }
 
@@ -175,7 +176,8 @@ func createJetStream(t testing.TB, q *queue) {
 		})
 	}
 	q.publisher, q.dead.Name = jetstream.NewPublisher(js), q.name+"-copies"
-	q.backlog = create(natsjs.StreamConfig{Name: q.name, Subjects: []string{q.name}, MaxAge: 7 * 24 * time.Hour}, natsjs.ConsumerConfig{MaxDeliver: q.deliveryLimit})
+	q.backlog = create(natsjs.StreamConfig{Name: q.name, Subjects: []string{q.name}, MaxAge: 7 * 24 * time.Hour},
+		natsjs.ConsumerConfig{MaxDeliver: q.deliveryLimit, MaxAckPending: q.maxAckPending})
 	dead := "warifu.dead." + q.name + "." + group
 	subjects := []string{"warifu.parked." + q.name + "." + group, dead}
 	if q.noDeadLetter {

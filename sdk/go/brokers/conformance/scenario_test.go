@@ -155,17 +155,33 @@ func (s *scenario) ledger(kind, worker string) (subjects []string) {
 	if kind == "effect" && s.database != nil {
 		return must(pgx.CollectRows(must(s.database.Query(s.t.Context(), "SELECT id FROM effects ORDER BY n"))(s.t), pgx.RowTo[string]))(s.t)
 	}
-	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(s.dir, "ledger")))(s.t))) {
-		if f := strings.Fields(line); len(f) == 3 && f[0] == kind && (worker == "" || f[2] == worker) {
-			subjects = append(subjects, f[1])
+	for _, line := range s.ledgerLines(kind) {
+		if worker == "" || line.worker == worker {
+			subjects = append(subjects, line.subject)
 		}
 	}
 	return subjects
 }
 
+type ledgerLine struct{ subject, worker string }
+
+// ledgerLines returns the file's lines of one kind.
+func (s *scenario) ledgerLines(kind string) (lines []ledgerLine) {
+	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(s.dir, "ledger")))(s.t))) {
+		if f := strings.Fields(line); len(f) == 3 && f[0] == kind && strings.HasSuffix(line, "\n") {
+			lines = append(lines, ledgerLine{f[1], f[2]})
+		}
+	}
+	return lines
+}
+
 // missing returns the elements of want that got lacks.
 func missing(want, got []string) []string {
-	return slices.DeleteFunc(slices.Clone(want), func(id string) bool { return slices.Contains(got, id) })
+	found := make(map[string]bool, len(got))
+	for _, id := range got {
+		found[id] = true
+	}
+	return slices.DeleteFunc(slices.Clone(want), func(id string) bool { return found[id] })
 }
 
 func (s *scenario) await(what string, done func() bool) {

@@ -28,7 +28,7 @@ const (
 	workerEnv = "WARIFU_TEST_WORKER"
 	// exitConfig is a worker's exit code after a configuration error.
 	exitConfig = 78
-	// crashAfter is the pass through its crash point at which a worker kills itself.
+	// crashAfter is the default pass through its crash point at which a worker kills itself.
 	crashAfter  = 5
 	concurrency = 8
 )
@@ -58,6 +58,11 @@ type tuning struct {
 	Outage string
 	// Replay makes the worker replay dead letters and exit.
 	Replay *consumer.ReplayOptions
+	// BatchSize selects a batch handler, which waits while the file Hold exists.
+	BatchSize  int
+	BatchWait  time.Duration
+	Hold       string
+	CrashAfter int // replaces crashAfter
 }
 
 // typeScriptWorker returns the command of the TypeScript worker. The tests start it hundreds of
@@ -114,6 +119,7 @@ func (w *worker) run() (err error) {
 		Name: w.Tuning.Consumer, Broker: recordingBroker{broker, w}, ID: consumer.JSONField("/id"), Handler: handler,
 		Concurrency: cmp.Or(w.Tuning.Concurrency, concurrency), MaxAttempts: w.Tuning.MaxAttempts, RetryDelay: 50 * time.Millisecond, ParkDelay: time.Second,
 		HandlerTimeout: w.Tuning.HandlerTimeout, DrainTimeout: w.Tuning.DrainTimeout, RetryPeriod: w.Tuning.RetryPeriod,
+		BatchSize: w.Tuning.BatchSize, BatchWait: w.Tuning.BatchWait,
 		Skip: func(m *consumer.Message) bool { return m.Header("skip") != "" },
 	}
 	cfg.UnorderedAcrossWorkers = !w.Tuning.SingleActive && !w.Tuning.NoOrderChoice
@@ -159,6 +165,9 @@ func (w *worker) run() (err error) {
 func (w *worker) handler(ctx context.Context) (consumer.Handler, error) {
 	if w.Database == "" {
 		client, err := warifu.New("")
+		if w.Tuning.BatchSize > 0 {
+			return consumer.ServiceBatch(client, w.serviceBatch), err
+		}
 		return consumer.Service(client, func(_ context.Context, m *consumer.Message, g warifu.Grant) (warifu.Completion, error) {
 			_ = w.record("granted", g.EventID)
 			return w.handle(m, func(id string) error {
@@ -175,6 +184,9 @@ func (w *worker) handler(ctx context.Context) (consumer.Handler, error) {
 		return nil, err
 	}
 	in, err := inbox.New(inbox.Config{RedeliveryWindow: time.Hour})
+	if w.Tuning.BatchSize > 0 {
+		return consumer.InboxBatch(in, sqltx.PostgresDB(pool), w.inboxBatch), err
+	}
 	return consumer.Inbox(in, sqltx.PostgresDB(pool), func(ctx context.Context, m *consumer.Message, tx pgx.Tx) (warifu.Completion, error) {
 		return w.handle(m, func(id string) error {
 			_, err := tx.Exec(ctx, "INSERT INTO effects (id) VALUES ($1)", id)
@@ -228,7 +240,7 @@ func (w *worker) injectFault(e *event) error {
 
 // passCrashPoint kills the worker if this is its configured crash point and it has passed it often enough.
 func (w *worker) passCrashPoint(point string) {
-	if point == w.Crash && w.passes.Add(1) >= crashAfter {
+	if point == w.Crash && int(w.passes.Add(1)) >= cmp.Or(w.Tuning.CrashAfter, crashAfter) {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	}

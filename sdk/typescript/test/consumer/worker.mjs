@@ -3,7 +3,18 @@
 import { existsSync, openSync, readFileSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createClient, leaseClock, retryable } from "@warifu/client";
-import { ConfigError, createConsumer, header, jsonField, permanent, unavailable, withInbox, withService } from "@warifu/client/consumer";
+import {
+  ConfigError,
+  createConsumer,
+  header,
+  jsonField,
+  permanent,
+  unavailable,
+  withInbox,
+  withInboxBatch,
+  withService,
+  withServiceBatch,
+} from "@warifu/client/consumer";
 import { raw as rawDigest } from "@warifu/client/digest";
 
 const exitConfig = 78;
@@ -17,7 +28,7 @@ const closers = [];
 
 let passes = 0;
 function pass(point) {
-  if (point === config.Crash && ++passes >= crashAfter) process.kill(process.pid, "SIGKILL");
+  if (point === config.Crash && ++passes >= (tuning.CrashAfter || crashAfter)) process.kill(process.pid, "SIGKILL");
 }
 
 const adapters = {
@@ -96,11 +107,50 @@ async function handle(message, effect) {
   if (event.failAfterEffect) throw new Error("timeout after the effect");
 }
 
+// batch_worker_test.go explains the next three functions.
+async function beginBatch(items) {
+  const all = items.map((item) => ({ item, event: JSON.parse(new TextDecoder().decode(item.message.body)) }));
+  record("batch", all.map(({ event }) => event.id).join(","));
+  while (existsSync(tuning.Hold)) await sleep(20);
+  await sleep(Math.max(...all.map(({ event }) => event.sleepMs ?? 0)));
+  for (const { item, event } of all) {
+    if (event.fault === "bug") item.fail(permanent(new Error("bug")));
+  }
+  return all.filter(({ event }) => event.fault !== "bug");
+}
+
+async function serviceBatch(items) {
+  const batch = await beginBatch(items);
+  if (batch.some(({ event }) => event.poison)) throw retryable(new Error("poison"));
+  for (const { item, event } of batch) {
+    pass("before-effect");
+    if (leaseClock() > item.grant.leaseUntilMs) {
+      item.fail(retryable(new Error("the lease has expired")));
+      continue;
+    }
+    record("effect", event.id);
+    pass("after-effect");
+    item.complete();
+  }
+}
+
+async function inboxBatch(items, tx) {
+  const batch = await beginBatch(items);
+  for (let i = 0; i < batch.length; i++) pass("before-effect");
+  await tx.query("INSERT INTO effects (id) SELECT unnest($1::text[])", [batch.map(({ event }) => event.id)]);
+  for (const { item, event } of batch) {
+    if (event.poison) throw new Error("poison");
+    pass("after-effect");
+    item.complete();
+  }
+}
+
 async function handler() {
   if (config.Database === "") {
     const client = createClient();
     // After an outage, parked copies have the completions that `close` reports.
     closers.push(() => client.close().catch((error) => error.reason === "NOT_RECORDED" || Promise.reject(error)));
+    if (tuning.BatchSize > 0) return withServiceBatch(client, serviceBatch);
     return withService(client, (message, grant) => {
       record("granted", grant.eventId);
       return handle(message, (id) => {
@@ -114,9 +164,9 @@ async function handler() {
   const schema = new URL(config.Database).searchParams.get("search_path");
   const pool = new pg.Pool({ connectionString: config.Database, options: `-c search_path=${schema}`, max: 3 });
   closers.push(() => pool.end());
-  return withInbox(createInbox({ redeliveryWindowMs: 3_600_000 }), pool, (message, tx) =>
-    handle(message, (id) => tx.query("INSERT INTO effects (id) VALUES ($1)", [id])),
-  );
+  const inbox = createInbox({ redeliveryWindowMs: 3_600_000 });
+  if (tuning.BatchSize > 0) return withInboxBatch(inbox, pool, inboxBatch);
+  return withInbox(inbox, pool, (message, tx) => handle(message, (id) => tx.query("INSERT INTO effects (id) VALUES ($1)", [id])));
 }
 
 function recording(delivery) {
@@ -157,6 +207,8 @@ try {
     handler: await handler(),
     skip: (message) => "skip" in message.headers,
     concurrency: tuning.Concurrency || 8,
+    ...(tuning.BatchSize > 0 && { batchSize: tuning.BatchSize }),
+    ...(tuning.BatchWait > 0 && { batchWaitMs: tuning.BatchWait / 1e6 }),
     ...(tuning.MaxAttempts > 0 && { maxAttempts: tuning.MaxAttempts }),
     ...(tuning.RetryPeriod > 0 && { retryPeriodMs: tuning.RetryPeriod / 1e6 }),
     ...(tuning.SingleActive && { singleActive: { client: createClient() } }),
