@@ -20,6 +20,8 @@ import (
 
 const (
 	takeBackPoll = 500 * time.Millisecond
+	// firstPullMax limits the new messages that a session gets before it knows that it must hold them back.
+	firstPullMax = 256
 	// A worker that has lost its lease can keep its messages alive until shutdownGrace after its drain.
 	shutdownGrace = 5 * time.Second
 )
@@ -67,7 +69,9 @@ func (s *session) pullHeld(limit int, deliver func(consumer.Delivery)) (redelive
 			deliver(d)
 			return
 		}
-		t.budget.Spend(&d.Message)
+		if len(t.held) >= t.sub.MaxInFlight { // the window of a batch handler can exceed the whole budget
+			t.budget.Spend(&d.Message)
+		}
 		t.held[meta.Sequence.Stream] = d
 	})
 	return redelivered, err
@@ -77,7 +81,7 @@ func (s *session) pullHeld(limit int, deliver func(consumer.Delivery)) (redelive
 // error, the next session takes the held messages back too.
 func (s *session) fetchInOrder(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	t := s.takeBack
-	_, err := s.pullHeld(limit, deliver)
+	_, err := s.pullHeld(min(limit, firstPullMax), deliver)
 	if len(t.held) == 0 && err == nil {
 		return s.checkIdle(ctx)
 	}
