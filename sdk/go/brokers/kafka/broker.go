@@ -27,7 +27,8 @@ type Config struct {
 	// (only during a dead-letter replay) and "GROUP.parked".
 	DeadLetter, Parking string
 	// OrderByPartition runs a partition's records one at a time. By default only
-	// records with the same key do.
+	// records with the same key do. A batch then has one record of each partition. For
+	// larger inbox batches, let consumer.Config.OrderKey return the partition instead.
 	OrderByPartition bool
 	// TransactionalID, if set, makes the adapter use Kafka transactions to commit offsets, parked
 	// and dead-lettered records, and [Output] records atomically. Each running worker needs a
