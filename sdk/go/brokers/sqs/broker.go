@@ -61,6 +61,8 @@ const (
 	// visibilityMin is the shortest visibility timeout that the adapter uses. A queue's own setting
 	// can be 0, which would leave no time to extend the timeout.
 	visibilityMin = 2 * time.Second
+	// The range of concurrent receives during a backlog. Fifty fill a default batch in one round trip.
+	receivesMin, receivesMax = 10, 50
 )
 
 type broker struct {
@@ -144,26 +146,31 @@ func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consum
 	if err != nil {
 		return nil, err
 	}
-	return &session{broker: b, url: url, queueSettings: s}, nil
+	return b.newSession(url, s), nil
+}
+
+func (b *broker) newSession(url string, s queueSettings) *session {
+	return &session{broker: b, url: url, queueSettings: s, receipts: newReceipts(b.client, url)}
 }
 
 type session struct {
 	*broker
 	queueSettings
-	url     string
-	backlog bool // the last receive returned a full batch
+	url      string
+	receipts *receipts
+	filled   int // the requests of the last Fetch, if each has returned a full batch
 }
 
 func (s *session) Close(context.Context) error { return nil }
 
 // Fetch receives at most ten messages per request. While there is a backlog, it sends
-// several requests at once.
+// several requests at once, and more of them each time.
 func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
 	requests, wait := 1, s.wait
-	if s.backlog && limit >= 2*batchMax {
-		requests, wait = min(limit/batchMax, batchMax), time.Second
+	if s.filled > 0 && limit >= 2*batchMax {
+		requests, wait = min(limit/batchMax, max(receivesMin, 2*s.filled), receivesMax), time.Second
 	}
-	s.backlog = true
+	s.filled = requests
 	type response struct {
 		messages []types.Message
 		err      error
@@ -179,7 +186,7 @@ func (s *session) Fetch(ctx context.Context, limit int, deliver func(consumer.De
 	for range requests {
 		r := <-responses
 		if errs = append(errs, r.err); len(r.messages) < min(limit, batchMax) {
-			s.backlog = false
+			s.filled = 0
 		}
 		for i := range r.messages {
 			deliver(s.delivery(&r.messages[i]))
@@ -230,20 +237,16 @@ type receipt struct {
 	attributes attributeMap
 }
 
-func (r receipt) KeepAlive(ctx context.Context) error { return r.hide(ctx, r.session.visibility) }
+func (r receipt) KeepAlive(ctx context.Context) error {
+	return r.session.receipts.hide(ctx, r.message.ReceiptHandle, r.session.visibility)
+}
 
-func (r receipt) Release(ctx context.Context) error { return r.hide(ctx, 0) }
-
-func (r receipt) hide(ctx context.Context, d time.Duration) error {
-	_, err := r.session.client.ChangeMessageVisibility(ctx, &awssqs.ChangeMessageVisibilityInput{
-		QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle, VisibilityTimeout: seconds(d),
-	})
-	return explain("ChangeMessageVisibility", r.session.url, err)
+func (r receipt) Release(ctx context.Context) error {
+	return r.session.receipts.hide(ctx, r.message.ReceiptHandle, 0)
 }
 
 func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
-	_, err := r.session.client.DeleteMessage(ctx, &awssqs.DeleteMessageInput{QueueUrl: &r.session.url, ReceiptHandle: r.message.ReceiptHandle})
-	return explain("DeleteMessage", r.session.url, err)
+	return r.session.receipts.remove(ctx, r.message.ReceiptHandle)
 }
 
 func (r receipt) Forward(ctx context.Context, to consumer.Destination, extra map[string]string) error {

@@ -36,8 +36,8 @@ func explain(action, url string, err error) error {
 // SQS has no dry run, so these probes test permissions with harmless invalid requests.
 
 func (b *broker) probeReceipts(ctx context.Context, url string) error {
-	r := receipt{session: &session{broker: b, url: url}, message: &types.Message{ReceiptHandle: new("warifu-permission-check")}}
-	return errors.Join(onlyDenial(r.Ack(ctx, nil)), onlyDenial(r.Release(ctx)))
+	r, handle := newReceipts(b.client, url), new("warifu-permission-check")
+	return errors.Join(onlyDenial(r.remove(ctx, handle)), onlyDenial(r.hide(ctx, handle, 0)))
 }
 
 func (b *broker) probeSend(ctx context.Context, url string) error {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
@@ -53,7 +52,7 @@ func (b *broker) connectReplay(ctx context.Context) (consumer.Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &replay{session: &session{broker: b, url: url, queueSettings: s}, newer: map[string]*string{}}, nil
+	return &replay{session: b.newSession(url, s), newer: map[string]*string{}}, nil
 }
 
 func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Delivery)) error {
@@ -94,7 +93,7 @@ func (r *replay) Fetch(ctx context.Context, limit int, deliver func(consumer.Del
 func (r *replay) Close(ctx context.Context) error {
 	for _, handle := range r.newer {
 		if ctx.Err() == nil {
-			_ = receipt{session: r.session, message: &types.Message{ReceiptHandle: handle}}.Release(ctx) // on failure, the visibility timeout releases it
+			_ = r.receipts.hide(ctx, handle, 0) // on failure, the visibility timeout releases it
 		}
 	}
 	return nil
