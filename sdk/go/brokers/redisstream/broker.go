@@ -19,6 +19,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	warifu "github.com/warifu/warifu/sdk/go"
+	"github.com/warifu/warifu/sdk/go/brokers/internal/coalesce"
 	"github.com/warifu/warifu/sdk/go/consumer"
 	"github.com/warifu/warifu/sdk/go/internal/adapter"
 )
@@ -48,6 +49,8 @@ const (
 	defaultBodyField = "body"
 	readWait         = time.Second
 	scanStart        = "0-0"
+	// A command takes many entries, so that a large window does not exhaust the client's connection pool.
+	entriesMax, commandsMax = 500, 4
 )
 
 // New returns the adapter for a consumer group.
@@ -101,6 +104,7 @@ func (b *broker) Inspect(ctx context.Context) (s consumer.Settings, err error) {
 
 func (b *broker) Connect(ctx context.Context, sub consumer.Subscription) (consumer.Session, error) {
 	s := &session{broker: b, sub: sub, stream: b.streams.From(sub), group: b.cfg.Group, cursor: scanStart}
+	s.keepAlives, s.releases, s.acks = coalesced(s.keepAlive), coalesced(s.release), coalesced(s.ack)
 	if sub.DeadLetters {
 		s.group += ".dead"
 	}
@@ -137,6 +141,12 @@ type session struct {
 	takeBack      *takeBack // nil once no entry of an earlier worker can be overtaken
 	// earlier has the delivery counts of the entries that this fetch claims, because XAUTOCLAIM does not return them.
 	earlier map[string]int
+
+	keepAlives, releases, acks *coalesce.Queue[string]
+}
+
+func coalesced(command func(ctx context.Context, ids []string) error) *coalesce.Queue[string] {
+	return &coalesce.Queue[string]{ItemsMax: entriesMax, RequestsMax: commandsMax, Send: coalesce.Shared(command)}
 }
 
 func (s *session) Close(context.Context) error { return nil }
@@ -250,9 +260,16 @@ type receipt struct {
 	entry redis.XMessage
 }
 
-// KeepAlive resets the idle time. JUSTID leaves the delivery count unchanged.
-func (r receipt) KeepAlive(ctx context.Context) error {
-	return r.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: r.stream, Group: r.group, Consumer: r.cfg.Consumer, Messages: []string{r.entry.ID}}).Err()
+func (r receipt) KeepAlive(ctx context.Context) error { return r.keepAlives.Do(ctx, r.entry.ID) }
+
+func (r receipt) Release(ctx context.Context) error {
+	defer r.forget()
+	return r.releases.Do(ctx, r.entry.ID)
+}
+
+func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
+	defer r.forget()
+	return r.acks.Do(ctx, r.entry.ID)
 }
 
 func (r receipt) forget() {
@@ -261,24 +278,31 @@ func (r receipt) forget() {
 	}
 }
 
-// Release makes the entry look idle, so that the next XAUTOCLAIM redelivers it.
-func (r receipt) Release(ctx context.Context) error {
-	defer r.forget()
-	cmd := redis.NewCmd(ctx, "xclaim", r.stream, r.group, r.cfg.Consumer, 0, r.entry.ID, "idle", r.cfg.ClaimAfter.Milliseconds(), "justid")
-	cmd.SetFirstKeyPos(1)
-	return r.client.Process(ctx, cmd)
+// keepAlive resets the idle time. JUSTID leaves the delivery count unchanged.
+func (s *session) keepAlive(ctx context.Context, ids []string) error {
+	return s.client.XClaimJustID(ctx, &redis.XClaimArgs{Stream: s.stream, Group: s.group, Consumer: s.cfg.Consumer, Messages: ids}).Err()
 }
 
-func (r receipt) Ack(ctx context.Context, _ *warifu.Stored) error {
-	defer r.forget()
-	if r.stream == r.streams.Source {
-		return r.client.XAck(ctx, r.stream, r.group, r.entry.ID).Err()
+// release makes the entries look idle, so that the next XAUTOCLAIM redelivers them.
+func (s *session) release(ctx context.Context, ids []string) error {
+	args := []any{"xclaim", s.stream, s.group, s.cfg.Consumer, 0}
+	for _, id := range ids {
+		args = append(args, id)
+	}
+	cmd := redis.NewCmd(ctx, append(args, "idle", s.cfg.ClaimAfter.Milliseconds(), "justid")...)
+	cmd.SetFirstKeyPos(1)
+	return s.client.Process(ctx, cmd)
+}
+
+func (s *session) ack(ctx context.Context, ids []string) error {
+	if s.stream == s.streams.Source {
+		return s.client.XAck(ctx, s.stream, s.group, ids...).Err()
 	}
 	// Delete a parked or dead-lettered entry as well. No other group needs it, and its stream would
 	// otherwise grow each time that the message is parked or dead-lettered again.
-	_, err := r.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
-		tx.XAck(ctx, r.stream, r.group, r.entry.ID)
-		tx.XDel(ctx, r.stream, r.entry.ID)
+	_, err := s.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
+		tx.XAck(ctx, s.stream, s.group, ids...)
+		tx.XDel(ctx, s.stream, ids...)
 		return nil
 	})
 	return err
