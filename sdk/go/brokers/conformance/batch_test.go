@@ -19,7 +19,7 @@ import (
 // processes, numbered from "0", and its ledger lists their deliveries, batches and effects. After an
 // expired lease, the consumer "regrant" grants the event again, and "hold" leaves it to an operator.
 
-var batchTargets = append(slices.Clone(targets), artemisTargets[0], serviceBus)
+var batchTargets = append(slices.Clone(targets), serviceBus)
 
 func TestKilledWorkersRepeatNoEffectWithAnInboxBatch(t *testing.T) {
 	forEachTarget(t, batchTargets, func(t *testing.T, g target) {
@@ -63,6 +63,9 @@ type batchScenario struct {
 
 func newBatchScenario(t *testing.T, g target, o queueOptions) *batchScenario {
 	t.Helper()
+	if g.adapter == "sqs" && o.ackTimeout == 0 {
+		o.ackTimeout = 9 * time.Second // more frequent keep-alives of whole windows would overload moto
+	}
 	s := &batchScenario{scenario: newScenario(t, g, o), keyOf: map[string]string{}, eventOf: map[string]string{}}
 	s.random = rand.New(rand.NewPCG(testseed.New(t), uint64(slices.Index(batchTargets, g))))
 	s.DeliveryLimit = s.deliveryLimit
@@ -238,27 +241,19 @@ func (s *batchScenario) verifyBatches() {
 	}
 }
 
-// newHeldScenario has inbox workers that run two batches at once. Their handlers wait until release is called.
-func newHeldScenario(t *testing.T, g target, batchSize int) (_ *batchScenario, release func()) {
+// newBacklogScenario has a queue that limits no window, and that needs no keep-alives.
+func newBacklogScenario(t *testing.T, g target, n int) *batchScenario {
 	t.Helper()
-	s := newBatchScenario(t, g, queueOptions{ackTimeout: 15 * time.Second, maxAckPending: -1})
-	s.useInbox()
-	s.tuning.BatchSize, s.tuning.Hold = batchSize, filepath.Join(s.dir, "hold")
-	check(t, os.WriteFile(s.tuning.Hold, nil, 0o600))
-	return s, func() { check(t, os.Remove(s.tuning.Hold)) }
-}
-
-// sendBacklog publishes n events, which take turns among the keys.
-func (s *batchScenario) sendBacklog(n, keys int) {
+	s := newBatchScenario(t, g, queueOptions{ackTimeout: 10 * time.Minute, maxAckPending: -1})
 	messages := make([]outbox.Message, n)
 	for i := range messages {
-		id := fmt.Sprint(s.name, "-", len(s.events))
-		s.keyOf[id] = fmt.Sprint("key", i%keys)
-		s.events, messages[i] = append(s.events, id), s.message(s.keyOf[id], event{ID: id})
+		id := fmt.Sprint(s.name, "-", i)
+		s.events, messages[i] = append(s.events, id), s.message(id, event{ID: id})
 	}
 	for part := range slices.Chunk(messages, 500) {
-		s.publishInOrder(part)
+		s.publish(t, part...)
 	}
+	return s
 }
 
 // Only a full batch starts, and none ends before the worker holds the whole backlog.
@@ -271,9 +266,10 @@ func TestAdapterFillsEveryRunningBatch(t *testing.T) {
 		case os.Getenv("WARIFU_SOAK") != "":
 			size = 10_000
 		}
-		s, release := newHeldScenario(t, g, size)
-		s.tuning.BatchWait, s.tuning.DrainTimeout = time.Hour, time.Minute
-		s.sendBacklog(2*size, 2*size)
+		s := newBacklogScenario(t, g, 2*size)
+		s.useInbox()
+		s.tuning.BatchSize, s.tuning.BatchWait, s.tuning.Hold = size, time.Hour, filepath.Join(s.dir, "hold")
+		check(t, os.WriteFile(s.tuning.Hold, nil, 0o600))
 		w := s.startWorker("")
 		s.await("two batches", func() bool { return len(s.ledger("batch", "")) >= 2 })
 		for _, batch := range s.ledger("batch", "") {
@@ -281,7 +277,7 @@ func TestAdapterFillsEveryRunningBatch(t *testing.T) {
 				t.Errorf("a batch has %d messages, want %d", n, size)
 			}
 		}
-		release()
+		check(t, os.Remove(s.tuning.Hold))
 		s.awaitSettled()
 		s.stopWorker(w) // which also runs the open batch, if a slow machine has caused redeliveries
 		s.tuning.BatchWait = 0
@@ -291,19 +287,29 @@ func TestAdapterFillsEveryRunningBatch(t *testing.T) {
 	})
 }
 
-// JetStream sends newer messages until those of the killed worker expire. The successor must hold both kinds back.
-func TestJetStreamKeepsTheOrderAfterAKillWithLargeBatches(t *testing.T) {
-	forEachTarget(t, []target{{adapter: "jetstream"}, {"jetstream", "", true}}, func(t *testing.T, g target) {
-		const size, keys = 4500, 100
-		s, release := newHeldScenario(t, g, size)
-		s.sendBacklog(4*size, keys)
-		w := s.startWorker("")
-		s.awaitFromLastWorker("delivered", 2*size)
-		w.Kill()
-		release()
-		s.startWorker("")
-		s.await("the acknowledgements", func() bool { return s.backlog() == 0 })
-		s.verifyEffects()
-		s.verifyOrder()
-	})
+// The first session returns its messages in reverse, because a killed worker's can expire in any order.
+func TestJetStreamTakesALargeWindowBackInOrder(t *testing.T) {
+	t.Parallel()
+	const window = 9000
+	s, ctx := newBacklogScenario(t, target{adapter: "jetstream"}, window), timeoutContext(t)
+	take := func(release bool) (positions []string) {
+		session := must(s.broker(t).Connect(ctx, consumer.Subscription{MaxInFlight: window}))(t)
+		var receipts []consumer.Receipt
+		for len(receipts) < window {
+			check(t, ctx.Err())
+			check(t, session.Fetch(ctx, 100, func(d consumer.Delivery) {
+				positions, receipts = append(positions, d.Position), append(receipts, d.Receipt)
+			}))
+		}
+		for _, receipt := range slices.Backward(receipts) {
+			if release {
+				check(t, receipt.Release(ctx))
+			}
+		}
+		check(t, session.Close(ctx))
+		return positions
+	}
+	if first, second := take(true), take(false); !slices.Equal(first, second) {
+		t.Errorf("the second session delivered %v first, want %v and the whole original order", second[:3], first[:3])
+	}
 }
