@@ -181,3 +181,11 @@ func (h *inboxHandler[T]) lookUp(ctx context.Context, events ...warifu.Event) []
 		return nil
 	})
 }
+
+func (h *inboxHandler[T]) exists(ctx context.Context, _ *attempt, e warifu.Event) (bool, error) {
+	err := h.lookUp(ctx, e)[0].Err
+	if errors.Is(err, errNoRecord) {
+		return false, nil
+	}
+	return err == nil, err
+}

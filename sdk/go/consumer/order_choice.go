@@ -35,6 +35,8 @@ type keyedStore interface {
 	exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error)
 }
 
+var _, _ keyedStore = (*serviceHandler)(nil), (*inboxHandler[any])(nil)
+
 func (c *Config) mustChooseOrder(s *Settings) bool {
 	return c.SingleActive == nil && !c.UnorderedAcrossWorkers && s.Order != OrderUnknown && s.Order != OrderPerKey
 }

@@ -182,15 +182,21 @@ func (h *serviceHandler) checkReuse(ctx context.Context, a *attempt, e warifu.Ev
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
+	found, err := h.exists(ctx, a, a.job.reuse.qualify(e))
+	if found {
+		return errPositionReused
+	}
+	return err
+}
+
+func (h *serviceHandler) exists(ctx context.Context, a *attempt, e warifu.Event) (bool, error) {
 	policy, _ := h.client.Policy(ctx, e.Consumer) // after an error, it is the fallback
 	a.update(func() { a.anySchemeMatches = policy.AcceptNoCommonScheme })
-	switch found, err := h.hasRecord(ctx, new(a.job.reuse.qualify(e))); {
-	case found:
-		return errPositionReused
-	case policy.OnUnavailable != warifu.FailOpen:
-		return err
+	found, err := h.hasRecord(ctx, &e)
+	if err != nil && policy.OnUnavailable == warifu.FailOpen {
+		return false, nil
 	}
-	return nil
+	return found, err
 }
 
 // hasRecord writes nothing, and needs only the scope for claims.

@@ -204,12 +204,13 @@ func TestUnreportedMessageIsNotAcknowledged(t *testing.T) {
 
 func TestUnknownOutcomeOfABatchWaitsForEachLeaseAndThenRunsAlone(t *testing.T) {
 	runServiceBatchTest(t, func(r *batchTest) {
+		r.cfg.RetryPeriod = 5 * time.Minute
 		r.failBatchesWith("poison", errHandler)
 		r.send("a", "poison", "b", "c")
 		r.start()
 		elapse(25 * time.Second)
 		r.wantRunSizes(4)
-		elapse(3 * time.Hour)
+		elapse(15 * time.Minute)
 		r.wantRunSizes(4, 1, 1, 1, 1, 1, 1, 1)
 		r.wantCommitted("a", "b", "c")
 		r.wantDeadLetterCount(1)
@@ -281,8 +282,10 @@ func TestCompletionsOfAHungBatchAreKept(t *testing.T) {
 		r.send("a", "b")
 		r.start()
 		elapse(5 * time.Second)
-		r.wantDeliveredAckedReleased(2, 1, 0)
-		elapse(10 * time.Minute) // the late completion of b applies
+		if s := r.consumer.Stats(); s.Applied != 1 || s.Abandoned != 1 {
+			r.Errorf("stats = %+v, want one message applied and one abandoned", s)
+		}
+		elapse(2 * time.Minute) // the late completion of b applies
 		r.wantRunSizes(2)
 	})
 }

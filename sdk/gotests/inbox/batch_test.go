@@ -360,8 +360,10 @@ func TestBatchHandlerThatEndsItsTransactionLeavesItsEventsInDoubt(t *testing.T) 
 						}
 						return returned
 					})
-					if l.wantEntries("once", 2); results[0].Accepted || results[1].Accepted {
-						l.Errorf("results = %+v, want none accepted", results)
+					// SQLite lets the COMMIT through, so a handler that then finishes has had its whole effect.
+					finished := l.Backend == "sqlite" && statements == "COMMIT" && returned == nil
+					if l.wantEntries("once", 2); results[0].Accepted != finished || results[1].Accepted != finished {
+						l.Errorf("results = %+v, want accepted %t", results, finished)
 					}
 				})
 			})
