@@ -198,7 +198,9 @@ func TestUnreportedMessageIsNotAcknowledged(t *testing.T) {
 		r.start()
 		elapse(500 * time.Millisecond)
 		r.wantCommitted("a", "c")
-		r.wantDeliveredAckedReleased(3, 2, 0)
+		r.call = nil
+		elapse(2 * time.Minute)
+		r.wantCommitted("a", "b", "c")
 	})
 }
 
