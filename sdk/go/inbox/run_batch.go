@@ -96,14 +96,15 @@ func (b *batch[T]) run(ctx context.Context, entries []*entry, attempts int) {
 			b.spread(slices.DeleteFunc(entries, func(e *entry) bool { return !mustRedeliver(&e.out) }))
 			return
 		case len(a.culprits) > 0:
-			b.spread(a.culprits)
+			if b.spread(a.culprits) { // or a handler that always rejects its last item would run 2ⁿ times
+				b.runHalves(ctx, entries, attempts)
+				return
+			}
 		case len(entries) > 1 && ctx.Err() == nil && a.splits(err):
 			if errors.Is(err, errGaveUp) {
 				attempts = 1 // or a conflict that never ends would cost them all for each part
 			}
-			half := (len(entries) + 1) / 2
-			b.run(ctx, entries[:half], attempts)
-			b.run(ctx, entries[half:], attempts)
+			b.runHalves(ctx, entries, attempts)
 			return
 		case len(entries) > 1, len(b.entries) > 1 && !a.ran:
 			for _, e := range entries {
@@ -115,6 +116,12 @@ func (b *batch[T]) run(ctx context.Context, entries []*entry, attempts int) {
 			b.spread(entries)
 		}
 	}
+}
+
+func (b *batch[T]) runHalves(ctx context.Context, entries []*entry, attempts int) {
+	half := (len(entries) + 1) / 2
+	b.run(ctx, entries[:half], attempts)
+	b.run(ctx, entries[half:], attempts)
 }
 
 // splits reports whether one event may have caused the error of a whole transaction.
@@ -130,9 +137,10 @@ func (a *applyCall) splits(err error) bool {
 }
 
 // spread applies failures and rejections, which are in order, to the later events that depend on them.
-func (b *batch[T]) spread(culprits []*entry) {
+// It reports whether it has dropped a rejection.
+func (b *batch[T]) spread(culprits []*entry) (dropped bool) {
 	if len(culprits) == 0 {
-		return
+		return false
 	}
 	first := culprits[0].index
 	blocked, unsettled, failedRuns := map[string]bool{}, map[string]bool{}, map[string]error{}
@@ -152,6 +160,7 @@ func (b *batch[T]) spread(culprits []*entry) {
 			e.fail(warifu.ErrBlocked)
 			continue
 		case unsettled[key]:
+			dropped = dropped || e.rejected()
 			e.rejection = nil // it may depend on writes that are now undone
 			continue
 		case !isCulprit:
@@ -166,4 +175,5 @@ func (b *batch[T]) spread(culprits []*entry) {
 			blocked[key] = blocked[key] || e.final && (mustRedeliver(&e.out) || e.ran && errors.Is(e.out.Err, warifu.ErrInvalid))
 		}
 	}
+	return dropped
 }

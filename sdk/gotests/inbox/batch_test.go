@@ -337,6 +337,20 @@ func TestRejectionIsDroppedIfAnEarlierEventOfItsKeyIsThenRejected(t *testing.T) 
 	})
 }
 
+func TestHandlerThatAlwaysRejectsItsLastItemEnds(t *testing.T) {
+	forEachLedger(t, func(l *ledger) {
+		runs := 0
+		l.wantResults(l.runBatch(l.Context(), l.in, eventsOf("k:a k:b k:c k:d k:e k:f k:g k:h"), func(_ context.Context, items []warifu.Item, _ sqltx.Tx) error {
+			runs++
+			items[len(items)-1].Fail(warifu.Reject(warifu.Completion{}))
+			return completeAll(items)
+		}), strings.TrimSpace(strings.Repeat("rejected ", 8)))
+		if runs > 3*8 {
+			l.Errorf("%d runs for 8 events", runs)
+		}
+	})
+}
+
 // The records of a batch on PostgreSQL show success before the handler has run.
 func TestBatchHandlerThatEndsItsTransactionLeavesItsEventsInDoubt(t *testing.T) {
 	for _, statements := range []string{"COMMIT", "ROLLBACK", "ROLLBACK; BEGIN"} {
