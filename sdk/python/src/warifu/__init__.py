@@ -2,6 +2,7 @@
 
 from warifu import digest
 from warifu._async_client import AsyncClient
+from warifu._batch import Entry, GrantedItem, Item
 from warifu._client import Client
 from warifu._codec import Codec
 from warifu._disposition import Disposition, disposition
@@ -14,7 +15,7 @@ from warifu._step import async_step, step
 from warifu._step_report import step_key
 
 __all__ = [
-    "AsyncClient", "Client", "Codec", "Digest", "Disposition", "ErrorKind", "Event", "Found", "Grant", "Recovery",
-    "Reject", "RejectedError", "Result", "Retryable", "StepError", "Stored", "WarifuError",
+    "AsyncClient", "Client", "Codec", "Digest", "Disposition", "Entry", "ErrorKind", "Event", "Found", "Grant", "GrantedItem",
+    "Item", "Recovery", "Reject", "RejectedError", "Result", "Retryable", "StepError", "Stored", "WarifuError",
     "async_step", "composite_key", "current_grant", "digest", "disposition", "step", "step_key",
 ]  # fmt: skip

@@ -3,20 +3,26 @@
 import inspect
 import os
 import ssl
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, closing
 from functools import wraps
 from pathlib import Path
 from typing import ClassVar, Unpack
 
+from warifu import _batch_delivery, _threads
+from warifu._batch import Entry, GrantedItem, checked_events
+from warifu._batch_delivery import Answers, BatchOptions, Subscribe
 from warifu._codec import function_codec
-from warifu._delivery import Delivery, Options
+from warifu._delivery import Delivery, Options, checked_options
 from warifu._engine import Engine
+from warifu._errors import WarifuError
 from warifu._event import Digests, Event, EventId, event_reader
+from warifu._flow import run_without_loop
 from warifu._http import HttpTransport
 from warifu._lease import Grant
 from warifu._recovery import Doubt, Lookup, looking_up
-from warifu._result import Result
+from warifu._result import Result, check_finished, unless_rejected
 from warifu._transactions import refuse_transaction
 
 
@@ -56,7 +62,7 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         """
         if not options.get("outside_transaction"):
             refuse_transaction()
-        delivery: Delivery[T] = Delivery(self._engine(), event, handler, options)
+        delivery: Delivery[T] = Delivery(self._engine(), event, checked_options(options, handler))
         with closing(delivery):
             stage = delivery.run(delivery.claim())
             if isinstance(stage, Doubt):
@@ -67,6 +73,25 @@ class Client(BaseClient, AbstractContextManager["Client"]):
                     finish(handler(stage))
                 stage = delivery.run(delivery.confirm())
             return unless_rejected(stage)
+
+    def do_batch[T](
+        self, events: Iterable[Event], handler: Callable[[list[GrantedItem[T]]], None], **options: Unpack[BatchOptions]
+    ) -> list[Entry[T]]:
+        """Claims the events together, and gives the handler an item for each granted one. It must complete or fail each.
+
+        Returns what `do` would have returned or raised for each event, in order. Pass each entry to `disposition`.
+        The handler can run several times: for later events of an order key, and for each half after `Retryable` or `Reject`.
+        """
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError("the handler is async; use AsyncClient")
+        listed, checked = checked_events(events, handler), _batch_delivery.delivery_options(options, handler)
+        try:
+            if not options.get("outside_transaction"):
+                refuse_transaction()
+            engine = self._engine()
+        except WarifuError as refusal:
+            return [refusal for _ in listed]
+        return run_without_loop(_batch_delivery.deliver(engine, listed, _BatchCaller(handler), checked))
 
     def once[**P, T](
         self, consumer: str, *, event_id: EventId, digests: Digests | None = None, **options: Unpack[Options]
@@ -101,12 +126,31 @@ class Client(BaseClient, AbstractContextManager["Client"]):
         self.close()
 
 
+class _BatchCaller[T]:
+    """Does all its work on the caller's thread, and never suspends."""
+
+    def __init__(self, handler: Callable[[list[GrantedItem[T]]], object]) -> None:
+        self._handler = handler
+
+    async def wait(self, subscribe: Subscribe, seconds: float) -> None:
+        _threads.wait(subscribe, seconds)
+
+    async def look_up(self, doubts: Mapping[int, Doubt]) -> Mapping[int, Answers]:
+        found: dict[int, Answers] = {}
+        until = time.monotonic() + _batch_delivery.STRAGGLER_WAIT
+        for index, doubt in doubts.items():
+            try:
+                found[index] = [_look_up(lookup) for lookup in doubt.lookups]
+            except WarifuError as error:
+                found[index] = error
+            if time.monotonic() >= until:
+                break
+        return found
+
+    async def handle(self, items: list[GrantedItem[T]]) -> None:
+        check_finished(self._handler(items))
+
+
 def _look_up(lookup: Lookup) -> object:
     with looking_up(lookup.step):
         return lookup.call()
-
-
-def unless_rejected[T](result: Result[T]) -> Result[T]:
-    if result.stored.outcome == "REJECTED":
-        _ = result.value  # raises RejectedError
-    return result

@@ -46,9 +46,17 @@ JSON = TypedCodec()  # for a value without an annotation
 _by_handler: dict[tuple[int, ...], tuple[Codec, object]] = {}
 
 
-def function_codec(function: Callable[..., object]) -> Codec:
-    """Returns the codec for a function's return annotation. Raises TypeError if that type cannot be stored."""
-    annotation = inspect.signature(function, annotation_format=Format.FORWARDREF).return_annotation
+type AnnotationReader = Callable[[inspect.Signature, object], object]
+"""Finds the annotation of the value, given a function's signature and definition."""
+
+
+def _return_annotation(signature: inspect.Signature, _: object) -> object:
+    return signature.return_annotation
+
+
+def function_codec(function: Callable[..., object], read: AnnotationReader = _return_annotation) -> Codec:
+    """Returns the codec for a function's annotation. Raises TypeError if that type cannot be stored."""
+    annotation = read(inspect.signature(function, annotation_format=Format.FORWARDREF), _definition_of(function))
     if annotation is inspect.Signature.empty:
         return JSON
     try:
@@ -57,18 +65,18 @@ def function_codec(function: Callable[..., object]) -> Codec:
         raise TypeError(f"a result of {function!r} cannot be stored: {cause}; return another type, or pass codec=") from cause
 
 
-def handler_codec(handler: Callable[..., object]) -> Codec:
+def handler_codec(handler: Callable[..., object], read: AnnotationReader = _return_annotation) -> Codec:
     """Like `function_codec`, for each event. It refuses no type, because the caller need not read the value."""
     function = _definition_of(handler)
     if not isinstance(function, FunctionType) or function.__name__ == "<lambda>":
         return JSON
     # A nested function is a new object for each event. Its annotation is the same unless it uses a local variable.
-    sources = [function.__code__, *_annotation_variables(function)]
+    sources = [read, function.__code__, *_annotation_variables(function)]
     key = tuple(map(id, sources))
     if known := _by_handler.get(key):
         return known[0]
     try:
-        codec = function_codec(function)
+        codec = function_codec(function, read)
     except Exception as error:
         codec = TypedCodec(refusal=str(error.__cause__ or error))
     if len(_by_handler) >= _HANDLERS_MAX:

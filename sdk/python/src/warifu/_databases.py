@@ -5,7 +5,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from warifu._inbox_watch import Watch, is_idle
 
@@ -15,15 +15,21 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
     from sqlalchemy.orm import Session
 
-type _Values = Mapping[str, str | bytes | None]
-type _Rows = Sequence[Sequence[object]]
-type _BlockingQuery = Callable[[str, _Values], _Rows]
+type _Values = Mapping[str, str]
+type _Rows = Sequence[Sequence[str]]
+type _BlockingBlock = tuple[Callable[[str, _Values], _Rows], object, Session | None]
 
 type Query = Callable[[str, _Values], Awaitable[_Rows]]
 """Runs a statement that has `%(name)s` parameters, and returns its rows. A statement without parameters has no rows."""
 
-type Savepoint = Callable[[], AbstractAsyncContextManager[Query]]
+type Savepoint = Callable[[], AbstractAsyncContextManager[Block]]
 """Opens a block whose writes an exception undoes. In autocommit mode, the block is a transaction."""
+
+
+class Block(NamedTuple):
+    query: Query
+    driver: object  # the driver's connection, which is the same through each library above it
+    session: Session | None = None
 
 
 def blocking_savepoint(database: object) -> Savepoint:
@@ -42,7 +48,7 @@ def async_savepoint(database: object) -> Savepoint:
     raise TypeError(f"AsyncInbox needs an async psycopg or SQLAlchemy connection to PostgreSQL: {database!r}")
 
 
-def _find_blocking(database: object) -> Callable[[], AbstractContextManager[_BlockingQuery]] | None:
+def _find_blocking(database: object) -> Callable[[], AbstractContextManager[_BlockingBlock]] | None:
     if "psycopg" in sys.modules:
         import psycopg
 
@@ -75,17 +81,17 @@ def _find_async(database: object) -> Savepoint | None:
 
 
 @asynccontextmanager
-async def _without_suspending(savepoint: Callable[[], AbstractContextManager[_BlockingQuery]]) -> AsyncIterator[Query]:
-    with savepoint() as run:
+async def _without_suspending(savepoint: Callable[[], AbstractContextManager[_BlockingBlock]]) -> AsyncIterator[Block]:
+    with savepoint() as (run, driver, session):
 
         async def query(sql: str, values: _Values) -> _Rows:
             return run(sql, values)
 
-        yield query
+        yield Block(query, driver, session)
 
 
 @contextmanager
-def _psycopg(connection: psycopg.Connection[object]) -> Iterator[_BlockingQuery]:
+def _psycopg(connection: psycopg.Connection[object]) -> Iterator[_BlockingBlock]:
     from psycopg.rows import tuple_row
 
     if not connection.autocommit and is_idle(connection):
@@ -98,11 +104,11 @@ def _psycopg(connection: psycopg.Connection[object]) -> Iterator[_BlockingQuery]
 
         with Watch(connection) as watch:
             watch.forbid(connection, "commit", "rollback")
-            yield query
+            yield query, connection, None
 
 
 @asynccontextmanager
-async def _async_psycopg(connection: psycopg.AsyncConnection[object]) -> AsyncIterator[Query]:
+async def _async_psycopg(connection: psycopg.AsyncConnection[object]) -> AsyncIterator[Block]:
     from psycopg.rows import tuple_row
 
     if not connection.autocommit and is_idle(connection):
@@ -115,21 +121,24 @@ async def _async_psycopg(connection: psycopg.AsyncConnection[object]) -> AsyncIt
 
         with Watch(connection) as watch:
             watch.forbid(connection, "commit", "rollback")
-            yield query
+            yield Block(query, connection)
 
 
 @contextmanager
-def _sqlalchemy(database: Connection | Session) -> Iterator[_BlockingQuery]:
+def _sqlalchemy(database: Connection | Session) -> Iterator[_BlockingBlock]:
     from sqlalchemy import Connection, event, text
 
     def connect() -> Connection:
         return database if isinstance(database, Connection) else database.connection()
 
     def query(sql: str, values: _Values) -> _Rows:
+        if session:
+            session.flush()  # a handler's pending objects belong to its run
+            session.connection()  # raises if a failed flush, which the handler may have ignored, has rolled the savepoint back
         result = connection.execute(text(re.sub(r"%\((\w+)\)s", r":\1", sql)), values)
         return result.all() if values else []
 
-    connection = connect()
+    connection, session = connect(), None if isinstance(database, Connection) else database
     driver = connection.connection.driver_connection
     if getattr(connection.connection.dbapi_connection, "autocommit", False) and is_idle(driver):
         raise ValueError("the inbox needs a transaction; give it a connection whose isolation_level is not AUTOCOMMIT")
@@ -137,15 +146,15 @@ def _sqlalchemy(database: Connection | Session) -> Iterator[_BlockingQuery]:
         connect()  # a session sets its savepoint only now
         with Watch(driver, closed=lambda: connection.closed, discard=connection.invalidate) as watch:
             watch.forbid(connection, "commit", "rollback")
-            if database is not connection:
-                watch.forbid(database, "commit", "rollback", "close", "reset")
+            if session:
+                watch.forbid(session, "commit", "rollback", "close", "reset")
             event.listen(connection, "before_cursor_execute", watch.before_statement)
             watch.callback(event.remove, connection, "before_cursor_execute", watch.before_statement)
-            yield query
+            yield query, driver, session
 
 
 @asynccontextmanager
-async def _async_sqlalchemy(database: AsyncConnection | AsyncSession) -> AsyncIterator[Query]:
+async def _async_sqlalchemy(database: AsyncConnection | AsyncSession) -> AsyncIterator[Block]:
     """Runs each step of the blocking savepoint through `run_sync`, as SQLAlchemy runs its own async methods."""
 
     def step[T](function: Callable[..., T], *args: object) -> Awaitable[T]:
@@ -153,13 +162,13 @@ async def _async_sqlalchemy(database: AsyncConnection | AsyncSession) -> AsyncIt
 
     savepoint = await database.run_sync(_sqlalchemy)
     async with AsyncExitStack() as stack:
-        run = await step(savepoint.__enter__)
+        run, driver, session = await step(savepoint.__enter__)
         stack.push_async_exit(partial(step, savepoint.__exit__))
-        yield partial(step, run)
+        yield Block(partial(step, run), driver, session)
 
 
 @contextmanager
-def _django(alias: str) -> Iterator[_BlockingQuery]:
+def _django(alias: str) -> Iterator[_BlockingBlock]:
     from django.db import connections, transaction
 
     def execute(proceed: Callable[..., object], *args: object) -> object:
@@ -177,4 +186,4 @@ def _django(alias: str) -> Iterator[_BlockingQuery]:
         with Watch(connection.connection, closed=lambda: connection.closed_in_transaction, discard=connection.close) as watch:
             watch.forbid(connection, "commit", "rollback")
             watch.enter_context(connection.execute_wrapper(execute))
-            yield query
+            yield query, connection.connection, None

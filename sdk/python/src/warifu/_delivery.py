@@ -15,7 +15,7 @@ from warifu._engine import Engine
 from warifu._errors import Reject, Retryable, StepError, WarifuError, handler_failure, open_step_error, ungrouped
 from warifu._event import Event
 from warifu._flow import Flow, Pause, Task, deadline
-from warifu._lease import Grant, Lease, running
+from warifu._lease import Grant, JointRenewals, Lease, running
 from warifu._recovery import Doubt, Recovery
 from warifu._result import Result, Stored
 from warifu._step_report import running_step
@@ -37,18 +37,24 @@ class Options(TypedDict, total=False):
     outside_transaction: bool  # no rollback of the caller's open transaction can undo the effect
 
 
+def checked_options(options: Options, handler: Callable[..., object]) -> Options:
+    """Returns the options with a codec, or raises if they are unusable."""
+    if unknown := options.keys() - Options.__optional_keys__:
+        raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
+    if (lease := options.get("lease")) is not None and not 1 <= lease <= 86400:
+        raise ValueError("lease must be between 1 s and 24 h")
+    if (by_step := options.get("step_recovery")) and not _recovery.is_step_recovery(by_step):
+        raise TypeError("step_recovery must map step names to warifu.Recovery")
+    return {**options, "codec": options.get("codec") or handler_codec(handler)}
+
+
 class Delivery[T]:
     """Pass the flows of `claim`, `recover` and `confirm` to `run` or `start`. Call `close` at the end, whatever happened."""
 
-    def __init__(self, engine: Engine, event: Event, handler: Callable[..., object], options: Options) -> None:
-        if unknown := options.keys() - Options.__optional_keys__:
-            raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
-        if (lease := options.get("lease")) is not None and not 1 <= lease <= 86400:
-            raise ValueError("lease must be between 1 s and 24 h")
-        if (by_step := options.get("step_recovery")) and not _recovery.is_step_recovery(by_step):
-            raise TypeError("step_recovery must map step names to warifu.Recovery")
-        self._engine, self._event, self._options = engine, event, options
-        self._codec = options.get("codec") or handler_codec(handler)
+    def __init__(self, engine: Engine, event: Event, options: Options, renewals: JointRenewals | None = None) -> None:
+        """The options come from `checked_options`."""
+        self._engine, self._event, self._options, self._renewals = engine, event, options, renewals
+        self._codec, lease = options["codec"], options.get("lease")
         self._lease_field: _wire.Body = {"lease": f"{lease:.3f}s"} if lease else {}
         self._attempt_id = str(uuid.uuid4())
         self._identity: _wire.Body = {"consumer": event.consumer, "eventId": event.id, "attemptId": self._attempt_id}
@@ -58,6 +64,7 @@ class Delivery[T]:
         self._known = False  # the event has run or may be running, here or elsewhere
         self._lease: Lease | None = None
         self._steps: StepRun  # set with the grant
+        self._started: datetime  # set by `begin`
         self._report: Report | None = None
         self._step_reports: Sequence[Report] = ()  # unconfirmed when the handler gave up its grant
         self._task: Task[object] | None = None  # the last flow that ran in the background
@@ -112,47 +119,62 @@ class Delivery[T]:
 
     @contextmanager
     def handling(self, grant: Grant) -> Iterator[Callable[[T], None]]:
-        """Surrounds the handler, and yields the function that takes its value."""
-        grant.check()
-        self._state = "used"
-        started = datetime.now(UTC)
-
-        def finish(value: object, outcome: _result.Outcome = "SUCCEEDED") -> None:
-            self.end = _result.fresh(outcome, value, self._codec, unprotected=grant.unprotected)
-            self._report_run(grant, started, self.end.stored)
-            self._engine.unsaved_steps.forget(self._event)
-
+        """Surrounds the handler of this event alone, and yields the function that takes its value."""
+        self.begin(grant)
         tokens = running.set(grant), running_steps.set(self._steps), running_step.set(None)
         try:
             try:
-                yield finish
+                yield lambda value: self.finish(grant, _result.fresh("SUCCEEDED", value, self._codec))
             finally:
                 self._steps.end()
         except Reject as rejection:
-            finish(rejection.value, "REJECTED")
+            self.finish(grant, _result.fresh("REJECTED", rejection.value, self._codec))
         except BaseException as raised:
-            cause, steps = ungrouped(raised), self._steps.summary()
-            if isinstance(cause, Retryable | StepError) and not steps.unknown:
-                self.end = handler_failure(cause, released=True)
-                self._step_reports = steps.unconfirmed
-                self._release(grant, started, after_steps=steps.finished)
-                return
-            if self._report is None:
-                self._report_run(grant, started, None)
-            if steps.open and isinstance(cause, Exception):
-                raise open_step_error(steps.open) from cause
-            if isinstance(cause, Retryable | StepError) or (isinstance(cause, WarifuError) and cause.kind != "LEASE_LOST"):
-                raise handler_failure(cause, released=False) from cause
-            raise
+            if (unknown := self.fail(grant, raised)) is raised:
+                raise
+            if unknown is not None:
+                raise unknown from unknown.__cause__
         finally:
             running.reset(tokens[0])
             running_steps.reset(tokens[1])
             running_step.reset(tokens[2])
 
-    def _release(self, grant: Grant, started: datetime, *, after_steps: bool) -> None:
+    def begin(self, grant: Grant) -> None:
+        """Precedes the handler, and raises LEASE_LOST if that must not run. `finish`, `fail` or `take_back` follows it."""
+        grant.check()
+        self._state, self._started = "used", datetime.now(UTC)
+
+    def take_back(self) -> None:
+        """The handler has had no effect, and may run again under the same grant."""
+        self._state = "unused"
+
+    def finish(self, grant: Grant, result: Result[T]) -> None:
+        self.end = replace(result, unprotected=True) if grant.unprotected else result
+        self._report_run(grant, result.stored)
+        self._engine.unsaved_steps.forget(self._event)
+
+    def fail(self, grant: Grant, raised: BaseException) -> BaseException | None:
+        """Returns the caller's error if the outcome is unknown. Otherwise the event is released, and `confirm` follows."""
+        cause, steps = ungrouped(raised), self._steps.summary()
+        if isinstance(cause, Retryable | StepError) and not steps.unknown:
+            self.end = handler_failure(cause, released=True)
+            self._step_reports = steps.unconfirmed
+            self._release(grant, after_steps=steps.finished)
+            return None
+        if self._report is None:
+            self._report_run(grant, None)
+        if steps.open and isinstance(cause, Exception):
+            error = open_step_error(steps.open)
+            error.__cause__ = cause
+            return error
+        if isinstance(cause, Retryable | StepError) or (isinstance(cause, WarifuError) and cause.kind != "LEASE_LOST"):
+            return handler_failure(cause, released=False)
+        return raised
+
+    def _release(self, grant: Grant, *, after_steps: bool) -> None:
         if grant.unprotected and after_steps:  # no record has those steps, so the journal must keep the run
             self._known = False
-            self._report_run(grant, started, None)
+            self._report_run(grant, None)
             return
         self._known = after_steps  # an unprotected run would repeat them
         if grant.unprotected or self._unanswered:
@@ -224,10 +246,12 @@ class Delivery[T]:
                 if not (fence := grant.get("fence", "")).isdecimal():
                     raise _wire.malformed("grant")
                 renewal = self._identity | {"fence": fence} | self._lease_field
-                self._lease = Lease(self._engine.background, renewal, call.sent, grant.seconds("leaseRemaining"))
-                return self._begin(Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease), answer)
+                self._lease = Lease(self._engine.background, renewal, call.sent, grant.seconds("leaseRemaining"), self._renewals)
+                return self._accept(
+                    Grant(self._event, self._attempt_id, int(fence), grant.get("attempt", 0), self._lease), answer
+                )
             case "UNPROTECTED":
-                return self._begin(Grant(self._event, self._attempt_id), answer)
+                return self._accept(Grant(self._event, self._attempt_id), answer)
             case "DUPLICATE":
                 return _result.replayed(_wire.read_stored(answer.child("result")), self._codec)
             case "IN_PROGRESS" | "IN_DOUBT" | "MISMATCH" | "TOO_OLD" as kind:
@@ -235,7 +259,7 @@ class Delivery[T]:
             case _:
                 raise _wire.malformed("decision")
 
-    def _begin(self, grant: Grant, answer: _wire.Message) -> Grant:
+    def _accept(self, grant: Grant, answer: _wire.Message) -> Grant:
         self._steps = StepRun(self._engine, grant, answer, outside_transaction=self._options.get("outside_transaction", False))
         return grant
 
@@ -245,12 +269,12 @@ class Delivery[T]:
             raise _unconfirmed(report)
         return _result.replayed(stored, self._codec)
 
-    def _report_run(self, grant: Grant, started: datetime, stored: Stored | None) -> None:
+    def _report_run(self, grant: Grant, stored: Stored | None) -> None:
         """Without `stored`, the outcome is unknown. A lease is then left to expire."""
         fields: _wire.Body = {"completion": _wire.completion(stored, omit=False)} if stored else {}
         if grant.unprotected:
             fields["evidence"] = "EVIDENCE_RAN" if stored else "EVIDENCE_MAY_HAVE_RUN"
-            fields |= {"ranAt": started.isoformat(), "digests": _wire.digests(self._event)}
+            fields |= {"ranAt": self._started.isoformat(), "digests": _wire.digests(self._event)}
             self._report = self._add_report("unprotected run", fields, stored)
         elif stored:
             self._report = self._add_report("completion", fields | {"fence": str(grant.fence)}, stored)

@@ -3,8 +3,8 @@
 import math
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from queue import Empty
 from typing import NamedTuple
@@ -36,6 +36,11 @@ class _Lane:
     requests_max: int
     requests: int = 0  # in flight
     queue: deque[_Queued] = field(default_factory=deque)
+    gathering: bool = False  # a caller is submitting many calls, so only a full batch is sent
+
+    @property
+    def ready(self) -> bool:
+        return len(self.queue) >= (_calls.ITEMS_MAX if self.gathering else 1) and self.requests < self.requests_max
 
     def take_batch(self) -> list[_Queued]:
         batch = [self.queue.popleft()]
@@ -70,6 +75,18 @@ class Dispatcher:
             self._lanes[call.method].queue.append(_Queued(call, done, time.monotonic() + self._timeout))
             self._call_sender()
 
+    @contextmanager
+    def gathering(self, method: str) -> Iterator[None]:
+        """Sends the block's calls of this method in as few requests as possible. The block must not wait for anything."""
+        lane = self._lanes[method]
+        try:
+            lane.gathering = True
+            yield
+        finally:
+            lane.gathering = False  # a concurrent block then only gets smaller batches
+            with self._lock:
+                self._call_sender()
+
     def add_lease(self, length: float) -> None:
         with self._lock:
             self._load += _load_of(length)
@@ -82,7 +99,7 @@ class Dispatcher:
 
     def _next_lane(self) -> _Lane | None:
         for method, lane in self._lanes.items():
-            if lane.queue and lane.requests < lane.requests_max and (method != "Claim" or self._may_claim()):
+            if lane.ready and (method != "Claim" or self._may_claim()):
                 return lane
         return None
 

@@ -19,7 +19,7 @@ class Disposition:
 
 
 def disposition[T](end: Result[T] | BaseException) -> Disposition:
-    """Returns what to do with a message, given what `do` returned or raised. The rules are those of the other SDKs."""
+    """Returns what to do with a message, given what `do` returned or raised, or a batch's entry. All SDKs agree on it."""
     if isinstance(end, Result) or (isinstance(end, WarifuError) and end.accepted):
         return Disposition("ACK")
     if not isinstance(end, WarifuError):

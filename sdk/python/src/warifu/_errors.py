@@ -7,6 +7,7 @@ ErrorKind = Literal[
     "REJECTED", "NO_RESULT", "RELEASED", "HANDLER_FAILED", "LEASE_LOST", "STALE", "RESULT_CONFLICT",  # ends of a run
     "UNAVAILABLE", "OVERLOADED", "QUOTA_EXCEEDED", "UNAUTHENTICATED", "PERMISSION_DENIED", "INVALID",  # failed calls
     "UNKNOWN_CONSUMER", "ATTEMPT_ENDED", "REPLY", "INTERNAL", "CLOSED", "IN_TRANSACTION",
+    "BLOCKED", "UNREPORTED",  # only in a batch
 ]  # fmt: skip
 
 _NEEDS_CORRECTION = ("INVALID", "NO_RESULT")  # of a step's code or result. The message is not at fault.

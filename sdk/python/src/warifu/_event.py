@@ -4,7 +4,7 @@ import inspect
 import re
 from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from uuid import UUID
 
@@ -30,6 +30,7 @@ class Event:
     id: str  # the same on every delivery
     digests: Sequence[Digest] = ()  # if the ID was used with other content, a delivery fails with MISMATCH
     time: datetime | None = None  # of its creation; if its record may have expired, a delivery fails with TOO_OLD
+    order_key: str | None = field(default=None, compare=False)  # in a batch, events with the same key keep their order
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.consumer):
@@ -40,6 +41,8 @@ class Event:
             raise WarifuError("INVALID", "the event's time must have a time zone")
         if self.digests != () and not _has_distinct_schemes(self.digests):
             raise WarifuError("INVALID", "the digests must be a list of Digest with different schemes")
+        if self.order_key is not None and not isinstance(self.order_key, str):
+            raise WarifuError("INVALID", "the order key must be a string or None")
 
 
 def _has_distinct_schemes(digests: Sequence[Digest]) -> bool:

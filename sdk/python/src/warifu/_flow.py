@@ -6,7 +6,7 @@ The same flow thus runs on a caller's thread, or in the background, where its ca
 import math
 import random
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -55,6 +55,15 @@ def run_here[T](flow: Flow[T], transport: Transport) -> T:
             time.sleep(max(min(need.seconds, deadline.get() - time.monotonic()), 0))
         else:
             _calls.exchange(transport, [need])
+
+
+def run_without_loop[T](rules: Coroutine[object, None, T]) -> T:
+    """Runs rules that a blocking caller shares with an async one. They never suspend, because nothing that they await does."""
+    try:
+        rules.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    raise AssertionError("a blocking call was suspended")
 
 
 class Task[T]:

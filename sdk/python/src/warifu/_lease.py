@@ -12,15 +12,59 @@ from warifu._errors import WarifuError
 from warifu._event import Event
 from warifu._flow import Background, Flow
 from warifu._result import log
+from warifu._scheduler import Job
 
 _RENEWAL_DELAY_MIN = 0.1  # near the policy's hold_max, a renewal adds no time
+
+
+class JointRenewals:
+    """Schedules the renewals of a batch. Once one is due, those that have waited for half their delay leave with it."""
+
+    def __init__(self, background: Background) -> None:
+        self._background = background
+        self._lock = _threads.new_lock()
+        self._times: dict[Job, tuple[float, float]] = {}  # from when each job may run, and when it is due
+        self._wake_at = math.inf  # no job is due before
+
+    def add(self, job: Job, delay: float) -> None:
+        now = time.monotonic()
+        with self._lock:
+            self._times[job] = now + delay / 2, now + delay
+            self._wake_by(now + delay)
+
+    def remove(self, job: Job) -> None:
+        with self._lock:
+            self._times.pop(job, None)
+            if not self._times:
+                self._background.scheduler.remove(self._run)
+                self._wake_at = math.inf
+
+    def _wake_by(self, due: float) -> None:
+        if due < self._wake_at:
+            self._background.scheduler.add(self._run, due - time.monotonic())
+            self._wake_at = due
+
+    def _run(self) -> None:
+        with self._lock:
+            now, self._wake_at = time.monotonic(), math.inf
+            any_due = any(due <= now for _, due in self._times.values())
+            jobs = [job for job, (earliest, _) in self._times.items() if any_due and earliest <= now]
+            for job in jobs:
+                del self._times[job]
+            self._wake_by(min((due for _, due in self._times.values()), default=math.inf))
+        with self._background.dispatcher.gathering("Extend"):
+            for job in jobs:
+                job()
 
 
 class Lease:
     """Times are on the monotonic clock. They count from when a request was sent, so they never overestimate."""
 
-    def __init__(self, background: Background, request: _wire.Body, sent: float, length: float) -> None:
+    def __init__(
+        self, background: Background, request: _wire.Body, sent: float, length: float, renewals: JointRenewals | None
+    ) -> None:
         self._background, self._request, self._length = background, request, length
+        self._scheduler = renewals or background.scheduler
         self._lock = _threads.new_lock()
         self._margin = min(length / 10, 1)  # leaves a handler time to stop before another attempt can start
         self._deadline = sent + length - self._margin
@@ -39,13 +83,13 @@ class Lease:
     def stop(self) -> None:
         with self._lock:
             self._renewing = False
-            self._background.scheduler.remove(self._on_due)
+            self._scheduler.remove(self._on_due)
         self._background.dispatcher.remove_lease(self._length)
 
     def _schedule(self, fraction: float) -> None:
         if self._renewing:
             delay = self.remaining() * fraction * random.uniform(0.8, 1.2)
-            self._background.scheduler.add(self._on_due, max(delay, _RENEWAL_DELAY_MIN))
+            self._scheduler.add(self._on_due, max(delay, _RENEWAL_DELAY_MIN))
 
     def _on_due(self) -> None:
         with self._lock:

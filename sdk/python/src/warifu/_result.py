@@ -50,13 +50,19 @@ class Result[T]:
         raise RejectedError(reason)
 
 
-def fresh[T](outcome: Outcome, value: object, codec: Codec, *, unprotected: bool = False) -> Result[T]:
+def fresh[T](outcome: Outcome, value: object, codec: Codec) -> Result[T]:
     check_finished(value)
-    return Result(_encode(outcome, value, codec if outcome == "SUCCEEDED" else JSON), lambda: value, False, unprotected)
+    return Result(_encode(outcome, value, codec if outcome == "SUCCEEDED" else JSON), lambda: value)
 
 
 def replayed[T](stored: Stored, codec: Codec) -> Result[T]:
     return Result(stored, lambda: _decode(stored, codec if stored.outcome == "SUCCEEDED" else JSON), replayed=True)
+
+
+def unless_rejected[T](result: Result[T]) -> Result[T]:
+    if result.stored.outcome == "REJECTED":
+        _ = result.value  # raises RejectedError
+    return result
 
 
 def check_finished(value: object) -> None:
