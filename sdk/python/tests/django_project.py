@@ -106,6 +106,14 @@ def test_atomic_block_of_any_alias_is_refused_unless_the_effect_is_outside_it(ev
 
 
 @committing
+def test_batch_in_an_atomic_block_is_refused_unless_the_effect_is_outside_it(event):
+    with transaction.atomic():
+        for do_batch in client.do_batch, async_to_sync(async_client.do_batch):
+            assert [entry.kind for entry in do_batch([event], never)] == ["IN_TRANSACTION"]
+            assert do_batch([event], lambda items: items[0].complete(1), outside_transaction=True)[0].value == 1
+
+
+@committing
 def test_connection_without_autocommit_is_refused(event):
     transaction.set_autocommit(False)
     with fails_with("IN_TRANSACTION"):

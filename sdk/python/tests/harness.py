@@ -65,6 +65,50 @@ def fails_with(kind):
     assert caught.value.kind == kind, caught.value
 
 
+def batch(text, prefix, consumer="orders"):
+    """Returns events whose IDs start with the prefix. In "a b/k b/k=x", two events have the order key k, and one has content."""
+    parts = [re.fullmatch(r"(\w+)(?:/(\w+))?(?:=(\w+))?", word).groups("") for word in text.split()]
+    return [
+        warifu.Event(consumer, f"{prefix}:{name}", [warifu.digest.raw(content.encode())], order_key=key or None)
+        for name, key, content in parts
+    ]
+
+
+def name_of(item):
+    return item.event.id.partition(":")[2]
+
+
+def summary(entries):
+    """Returns a word for each entry of a batch."""
+
+    def word(entry):
+        if isinstance(entry, warifu.Result):
+            return "REJECTED" if entry.stored.outcome == "REJECTED" else "replayed" if entry.replayed else "ran"
+        return entry.kind if isinstance(entry, warifu.WarifuError) else type(entry).__name__
+
+    return " ".join(map(word, entries))
+
+
+class Script:
+    """A batch handler that completes each item with its name, apart from those that a keyword names.
+
+    An exception fails that item, and None leaves it without a report. `raises` maps a name to the error of each run that has it.
+    """
+
+    def __init__(self, raises=None, **reports):
+        self._raises, self._reports, self.runs = raises or {}, reports, []
+
+    def __call__(self, items):
+        self.runs.append("".join(map(name_of, items)))
+        for name in self._raises.keys() & map(name_of, items):
+            raise self._raises[name]
+        for item in items:
+            if name_of(item) not in self._reports:
+                item.complete(name_of(item))
+            elif error := self._reports[name_of(item)]:
+                item.fail(error)
+
+
 def never(*_):
     """A handler that must not run."""
     pytest.fail("the handler ran, but must not")

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import celery
 import psycopg
 import pytest
-from harness import ENV, ROOT, TIMEOUT, Process, fails_with
+from harness import ENV, ROOT, TIMEOUT, Process, fails_with, summary
 
 import warifu
 
@@ -70,6 +70,7 @@ def test_reference_examples_run(settings):
         asyncio.run(reader["charge"]("order-17"))
     assert caught.value.kind == "PERMISSION_DENIED"
     assert [reader["quote"](order_id).total for order_id in ("a", "a")] == [1990, 1990]  # computed, then replayed
+    assert (summary(reader["entries"]), reader["actions"]) == ("ran REJECTED", ["ACK", "ACK"])
 
 
 def test_steps_guide_charges_once_although_the_mail_fails(other, event):

@@ -54,6 +54,20 @@ while descriptors() > before:
     assert run(program, server, held_event) == "0 2000"
 
 
+def test_batches_of_greenlets_complete_their_events(server, held_event):
+    program = """
+def handler(items):
+    time.sleep(0)
+    for item in items:
+        item.complete(item.index)
+def deliver_batch(number):
+    events = [warifu.Event(consumer, f"{run}-{number}-{n % 3}") for n in range(4)]
+    return [entry.value for entry in client.do_batch(events, handler)]
+print(together(2, deliver_batch))
+"""
+    assert run(program, server, held_event) == "[[0, 1, 2, 0], [0, 1, 2, 0]]"
+
+
 def test_timeout_during_a_claim_frees_the_event_at_exit(server, held_event):
     program = """
 with gevent.Timeout(0, False):

@@ -76,6 +76,16 @@ class Transaction:
         given = (lambda: greenlet_spawn(handler)) if self.library in ASYNC else handler
         return self.wait(self.inbox(**options).apply(self.db, event, given))
 
+    def apply_batch(self, events, then, codec=None, **options):
+        """Applies the events with a handler that inserts their effects and calls `then(items)`."""
+
+        def handler(items):
+            self.execute("INSERT INTO effects VALUES " + ", ".join(f"('{item.event.id}')" for item in items))
+            return then(items)
+
+        given = (lambda items: greenlet_spawn(handler, items)) if self.library in ASYNC else handler
+        return self.wait(self.inbox(**options).apply_batch(self.db, events, given, codec=codec))
+
     def on_driver(self, use):
         """Uses the DB-API connection, which the library above it does not notice."""
 
@@ -98,6 +108,10 @@ class Application:
     def deliver(self, event, *args, **options):
         with self.transaction() as tx:
             return tx.apply(event, *args, **options)
+
+    def deliver_batch(self, events, *args, **options):
+        with self.transaction() as tx:
+            return tx.apply_batch(events, *args, **options)
 
     @contextmanager
     def transaction(self):
