@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from sqlalchemy.orm import Session
 
 type _Values = Mapping[str, str]
-type _Rows = Sequence[Sequence[str]]
-type _BlockingBlock = tuple[Callable[[str, _Values], _Rows], object, Session | None]
+type Rows = Sequence[Sequence[str]]
+type _BlockingBlock = tuple[Callable[[str, _Values], Rows], object, Session | None]
 
-type Query = Callable[[str, _Values], Awaitable[_Rows]]
+type Query = Callable[[str, _Values], Awaitable[Rows]]
 """Runs a statement that has `%(name)s` parameters, and returns its rows. A statement without parameters has no rows."""
 
 type Savepoint = Callable[[], AbstractAsyncContextManager[Block]]
@@ -84,7 +84,7 @@ def _find_async(database: object) -> Savepoint | None:
 async def _without_suspending(savepoint: Callable[[], AbstractContextManager[_BlockingBlock]]) -> AsyncIterator[Block]:
     with savepoint() as (run, driver, session):
 
-        async def query(sql: str, values: _Values) -> _Rows:
+        async def query(sql: str, values: _Values) -> Rows:
             return run(sql, values)
 
         yield Block(query, driver, session)
@@ -98,7 +98,7 @@ def _psycopg(connection: psycopg.Connection[object]) -> Iterator[_BlockingBlock]
         connection.execute("SELECT 1")  # begins the application's transaction, or the block would commit by itself
     with connection.transaction(), connection.cursor(row_factory=tuple_row) as cursor:
 
-        def query(sql: str, values: _Values) -> _Rows:
+        def query(sql: str, values: _Values) -> Rows:
             cursor.execute(sql.encode(), values)
             return cursor.fetchall() if values else []
 
@@ -115,7 +115,7 @@ async def _async_psycopg(connection: psycopg.AsyncConnection[object]) -> AsyncIt
         await connection.execute("SELECT 1")  # as above
     async with connection.transaction(), connection.cursor(row_factory=tuple_row) as cursor:
 
-        async def query(sql: str, values: _Values) -> _Rows:
+        async def query(sql: str, values: _Values) -> Rows:
             await cursor.execute(sql.encode(), values)
             return await cursor.fetchall() if values else []
 
@@ -131,7 +131,7 @@ def _sqlalchemy(database: Connection | Session) -> Iterator[_BlockingBlock]:
     def connect() -> Connection:
         return database if isinstance(database, Connection) else database.connection()
 
-    def query(sql: str, values: _Values) -> _Rows:
+    def query(sql: str, values: _Values) -> Rows:
         if session:
             session.flush()  # a handler's pending objects belong to its run
             session.connection()  # raises if a failed flush, which the handler may have ignored, has rolled the savepoint back
@@ -175,7 +175,7 @@ def _django(alias: str) -> Iterator[_BlockingBlock]:
         watch.before_statement()
         return proceed(*args)
 
-    def query(sql: str, values: _Values) -> _Rows:
+    def query(sql: str, values: _Values) -> Rows:
         cursor.execute(sql, values)
         return list(cursor.fetchall()) if values else []
 

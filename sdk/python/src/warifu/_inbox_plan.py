@@ -87,7 +87,7 @@ class Plan[T]:
             entry = self._ends.get(index) if original is None else self._entries[original]
             if original is not None and isinstance(entry, Exception):
                 pass  # a copy shares its original's error
-            elif key in blocked or key in self._blocked:
+            elif key and (key in blocked or key in self._blocked):
                 entry = _batch.blocked()
             elif original is not None and isinstance(entry, Result):
                 entry = self._replay(index, original, entry)

@@ -3,10 +3,12 @@
 import hashlib
 import json
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
+from json.encoder import encode_basestring_ascii as _quoted
 
-from warifu._databases import Query
+from warifu._databases import Query, Rows
 from warifu._event import Event
 from warifu._result import JSON_TYPE, Outcome, Stored
 
@@ -14,34 +16,25 @@ CLOCK_TOLERANCE = 60
 _OMISSIONS = ("", "TOO_LARGE", "SHREDDED", "BATCH_BUDGET", "STORE_FULL", "UNREADABLE", "UNPROTECTED")
 _NONE = Stored("SUCCEEDED", b"null", JSON_TYPE)  # the most common result, with which each record is inserted
 
-
-def _array(name: str) -> str:
-    """The subquery hides the array's length, or PostgreSQL would plan a prepared statement anew for each short one."""
-    return f"(SELECT CAST(%({name})s AS TEXT)::TEXT[])"
-
+type _Columns = Mapping[str, Sequence[str]]
 
 # Every parameter and every column is text, because drivers convert other types differently, and lists slowly.
 _INTO = """INSERT INTO {table}
   (key_hash, tenant, consumer, event_id, digests, recorded_at, expires_at, outcome, omitted, content_type, metadata, body)
 SELECT decode(key, 'hex'), CAST(%(tenant)s AS TEXT), consumer, id, digests, now(),
   (SELECT greatest(now(), to_timestamp(CAST(%(earliest)s AS TEXT)::FLOAT8)) + CAST(%(retention)s AS TEXT)::INTERVAL)"""
-_IDENTITY = "key", "consumer", "id", "digests"
-_COMPLETION = "outcome", "omitted", "type", "metadata", "body"
 # The order of the keys keeps overlapping batches from deadlocking.
-_INSERT = f"""{_INTO}, 1, 0, '{JSON_TYPE}', '', 'null'
-FROM unnest({", ".join(map(_array, _IDENTITY))}) AS given ({", ".join(_IDENTITY)}) ORDER BY 1
+_INSERT = f"""{_INTO}, 1, 0, '{JSON_TYPE}', '', 'null' FROM {{given}} ORDER BY 1
 ON CONFLICT (key_hash) DO NOTHING RETURNING encode(key_hash, 'hex'), (SELECT extract(epoch FROM now())::TEXT)"""
 # Each row exists. A join could keep a plan from when the table was small and scan all of it, but a conflict uses the index.
 _UPDATE = f"""{_INTO}, outcome::INT2, omitted::INT2, type, metadata, CASE omitted WHEN '0' THEN decode(body, 'hex') END
-FROM unnest({", ".join(map(_array, _IDENTITY + _COMPLETION))}) AS given ({", ".join(_IDENTITY + _COMPLETION)})
-ON CONFLICT (key_hash) DO UPDATE SET digests = excluded.digests, outcome = excluded.outcome, omitted = excluded.omitted,
-  content_type = excluded.content_type, metadata = excluded.metadata, body = excluded.body RETURNING 1"""
+FROM {{given}} ON CONFLICT (key_hash) DO UPDATE SET digests = excluded.digests, outcome = excluded.outcome,
+  omitted = excluded.omitted, content_type = excluded.content_type, metadata = excluded.metadata, body = excluded.body
+RETURNING 1"""
 # LATERAL looks each key up by itself. The lock makes a duplicate's commit wait until a synchronous standby has the record.
-_READ = f"""SELECT key, digests, outcome::TEXT, omitted::TEXT, content_type, metadata, coalesce(encode(body, 'hex'), '')
-FROM unnest({_array("key")}) AS key,
-  LATERAL (SELECT * FROM {{table}} WHERE key_hash = decode(key, 'hex') FOR KEY SHARE) AS found"""
-_DELETE = f"""DELETE FROM {{table}}
-WHERE key_hash = ANY (ARRAY(SELECT decode(key, 'hex') FROM unnest({_array("key")}) AS key)) RETURNING 1"""
+_READ = """SELECT key, digests, outcome::TEXT, omitted::TEXT, content_type, metadata, coalesce(encode(body, 'hex'), '')
+FROM {given}, LATERAL (SELECT * FROM {table} WHERE key_hash = decode(key, 'hex') FOR KEY SHARE) AS found"""
+_DELETE = "DELETE FROM {table} WHERE key_hash = ANY (ARRAY(SELECT decode(key, 'hex') FROM {given})) RETURNING 1"
 
 
 @dataclass(frozen=True)
@@ -65,10 +58,11 @@ class Records:
 
     async def insert(self, query: Query, events: Mapping[str, Event]) -> dict[str, float]:
         """Returns the keys that are new, with the database's time. It waits for concurrent transactions that have others."""
-        return {key: float(now) for key, now in await query(_INSERT.format(table=self.table), self._values(events))}
+        rows = await self._write(query, _INSERT, _identities(events))
+        return dict.fromkeys([row[0] for row in rows], float(rows[0][1])) if rows else {}
 
     async def read(self, query: Query, keys: Sequence[str]) -> dict[str, Record]:
-        rows = await query(_READ.format(table=self.table), {"key": _literal(keys)}) if keys else ()
+        rows = await self._run(query, _READ, {"key": keys}) if keys else ()
         return {key: _record(*columns) for key, *columns in rows}
 
     async def update(self, query: Query, results: Mapping[str, tuple[Event, Stored]]) -> None:
@@ -76,18 +70,18 @@ class Records:
             return
         events = {key: event for key, (event, _) in results.items()}
         kept = [self.as_stored(stored) for _, stored in results.values()]
-        values = {
-            "outcome": _literal("1" if stored.outcome == "SUCCEEDED" else "2" for stored in kept),
-            "omitted": _literal("1" if stored.omitted else "0" for stored in kept),
-            "type": _literal(stored.content_type for stored in kept),
-            "metadata": _literal(json.dumps(stored.metadata) if stored.metadata else "" for stored in kept),
-            "body": _literal(stored.body.hex() for stored in kept),
+        completions = {
+            "outcome": ["1" if stored.outcome == "SUCCEEDED" else "2" for stored in kept],
+            "omitted": ["1" if stored.omitted else "0" for stored in kept],
+            "type": [stored.content_type for stored in kept],
+            "metadata": [json.dumps(stored.metadata) if stored.metadata else "" for stored in kept],
+            "body": [stored.body.hex() for stored in kept],
         }
-        await query(_UPDATE.format(table=self.table), self._values(events) | values)
+        await self._write(query, _UPDATE, _identities(events) | completions)
 
     async def delete(self, query: Query, keys: Sequence[str]) -> None:
         if keys:
-            await query(_DELETE.format(table=self.table), {"key": _literal(keys)})
+            await self._run(query, _DELETE, {"key": keys})
 
     def as_stored(self, stored: Stored) -> Stored:
         """Returns what a duplicate reads."""
@@ -96,20 +90,40 @@ class Records:
     def is_as_inserted(self, stored: Stored) -> bool:
         return self.as_stored(stored) == _NONE
 
-    def _values(self, events: Mapping[str, Event]) -> dict[str, str]:
-        return {
-            "key": _literal(events),
-            "consumer": _literal([event.consumer for event in events.values()]),
-            "id": _literal([event.id for event in events.values()]),
-            "digests": _literal([json.dumps(digests_of(event)) for event in events.values()]),
-            "tenant": self.tenant,
-            "earliest": str(time.time() - CLOCK_TOLERANCE),
-            "retention": f"{self.retention:f} seconds",
-        }
+    def _write(self, query: Query, statement: str, columns: _Columns) -> Awaitable[Rows]:
+        earliest, retention = str(time.time() - CLOCK_TOLERANCE), f"{self.retention:f} seconds"
+        return self._run(query, statement, columns, tenant=self.tenant, earliest=earliest, retention=retention)
+
+    def _run(self, query: Query, statement: str, columns: _Columns, **values: str) -> Awaitable[Rows]:
+        one = len(columns["key"]) == 1
+        values |= {name: texts[0] if one else _array(texts) for name, texts in columns.items()}
+        return query(_sql(statement, self.table, tuple(columns), one), values)
+
+
+@lru_cache(256)
+def _sql(statement: str, table: str, columns: tuple[str, ...], one: bool) -> str:
+    """Makes the columns the relation `given`. One row needs no arrays, whose planning would slow an unprepared statement."""
+    parameters = [f"CAST(%({name})s AS TEXT)" for name in columns]
+    rows = f"(SELECT {', '.join(parameters)})" if one else f"unnest({', '.join(f'{array}::TEXT[]' for array in parameters)})"
+    return statement.format(table=table, given=f"{rows} AS given ({', '.join(columns)})")
+
+
+def _identities(events: Mapping[str, Event]) -> dict[str, list[str]]:
+    return {
+        "key": list(events),
+        "consumer": [event.consumer for event in events.values()],
+        "id": [event.id for event in events.values()],
+        "digests": [_digests_json(event) for event in events.values()],
+    }
 
 
 def digests_of(event: Event) -> dict[str, str]:
     return {digest.scheme: digest.value.hex() for digest in event.digests}
+
+
+def _digests_json(event: Event) -> str:
+    """Equals `json.dumps(digests_of(event))`, which costs more than the rest of an event's record."""
+    return "{" + ", ".join([f'{_quoted(digest.scheme)}: "{digest.value.hex()}"' for digest in event.digests]) + "}"
 
 
 def _sized(text: str) -> bytes:
@@ -117,7 +131,7 @@ def _sized(text: str) -> bytes:
     return len(data).to_bytes(4) + data
 
 
-def _literal(texts: Iterable[str]) -> str:
+def _array(texts: Sequence[str]) -> str:
     """Returns PostgreSQL's text form of an array. There is at least one text, and none has a NUL."""
     return '{"' + "\0".join(texts).replace("\\", "\\\\").replace('"', '\\"').replace("\0", '","') + '"}'
 

@@ -135,11 +135,14 @@ class BaseInbox:
         self, query: Query, new: Iterable[str], inserted: Mapping[str, Event], running: Mapping[str, int], plan: Plan[T]
     ) -> None:
         entries, unused, changed = plan.entries, [], {}
+        as_inserted: Result[T] | None = None  # a run's completions with None share one result
         for key in new:
             index = running.get(key)
             if index is None or not isinstance(entry := entries[index], Result):
                 unused.append(key)
-            elif plan.events[index] is not inserted[key] or not self._records.is_as_inserted(entry.stored):
+            elif plan.events[index] is inserted[key] and (entry is as_inserted or self._records.is_as_inserted(entry.stored)):
+                as_inserted = entry
+            else:
                 changed[key] = plan.events[index], entry.stored
         await self._records.delete(query, unused)
         await self._records.update(query, changed)

@@ -46,11 +46,13 @@ class Runner[T]:
             if (error := await self._try(block, plan, run)) is None:
                 plan.complete(run.reports)
                 continue
-            for failure in error, *run.reports.values():
-                if isinstance(failure, Exception) and _needs_new_transaction(failure, self._earlier):
-                    raise failure
+            errors = [] if isinstance(error, _ItemsFailed) else [error]
+            errors += (report for report in run.reports.values() if isinstance(report, Exception))
+            for one in errors:
+                if _needs_new_transaction(one, self._earlier):
+                    raise own_error(one)
             if not await is_intact(block):
-                raise error
+                raise own_error(errors[0]) if errors else RuntimeError("the transaction has ended inside the handler")
             if run.checking and not await self._passes_deferred():
                 self._checks_deferred = False  # the caller's own writes violate one, which it may yet correct
             elif run.failures and error is run.raised:  # otherwise the handler has tried to end the transaction

@@ -200,7 +200,7 @@ def test_number_of_statements_does_not_depend_on_the_size(sql, events):
     for numbers in [0], [0, 1, 1, 2], range(500), []:
         statements.append([])
         Inbox(**SETTINGS).apply_batch(sql, events(" ".join(f"e{n}" for n in numbers)), Script())
-    assert (statements[1], statements[3]) == (statements[2], [])
+    assert (len(statements[1]), statements[3]) == (len(statements[2]), [])
 
 
 def test_result_of_none_writes_each_record_once(sql, events):

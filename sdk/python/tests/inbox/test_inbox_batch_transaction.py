@@ -235,7 +235,7 @@ def test_interruption_undoes_the_earlier_runs_too(app, events, committed):
     assert (summary(tx.apply_batch(events("a"), never)), committed()) == ("replayed", "a")
 
 
-@only(["async psycopg", "async SQLAlchemy session asyncpg"])
+@only(["async psycopg", pytest.param("async SQLAlchemy session asyncpg", marks=pytest.mark.slow)])
 def test_cancellation_at_any_point_leaves_each_event_whole_or_absent(app, events, committed):
     async def handler(items):
         for item in items:
