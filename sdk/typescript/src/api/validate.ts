@@ -1,6 +1,6 @@
 /** The server's limits on names, event IDs and event times. */
 
-import { utf8, wellFormed } from "../encoding/text.js";
+import { utf8, utf8LengthBound, wellFormed } from "../encoding/text.js";
 
 // The limits, as error messages state them.
 export const nameLimit = "1-128 characters of [A-Za-z0-9._/-]";
@@ -20,5 +20,5 @@ export function isText(text: string): boolean {
 }
 
 export function isEventId(id: string): boolean {
-  return id !== "" && isText(id) && utf8(id).length <= 512;
+  return id !== "" && isText(id) && (utf8LengthBound(id) <= 512 || utf8(id).length <= 512);
 }

@@ -4,7 +4,7 @@ import type { BatchItem } from "../api/batch.js";
 import { WarifuError } from "../api/error.js";
 import type { Completion, WarifuEvent } from "../api/event.js";
 import { inRuns } from "../batch-call/order.js";
-import { collectReports, isFinal, isOutage } from "../batch-call/reports.js";
+import { collectReports, isOutage } from "../batch-call/reports.js";
 import { findCause } from "../do/handler-error.js";
 import type { Admission } from "./admission.js";
 import { checkHandler } from "./apply.js";
@@ -128,10 +128,9 @@ class PartRun<E extends WarifuEvent> {
     const items = this.#items;
     // `findCause` skips a handler's errors, so it finds only the inbox's own.
     const gaveUp = findCause(error, (e) => e instanceof WarifuError) !== undefined;
-    if (items.length === 0 || gaveUp || isOutage(error) || signal?.aborted === true) {
-      this.#endAll(signal?.aborted === true && isFinal(error) ? abortError(signal, true) : error);
-      return [];
-    }
+    if (items.length === 0 || gaveUp || isOutage(error)) return this.#endAll(error);
+    // The handler's error could be a rejection that only one of the events deserves.
+    if (signal?.aborted === true) return this.#endAll(abortError(signal, true));
     if (items.length > 1) return this.#halves();
     return this.state.object(this.part, new Map(items.map((item) => [item, { kind: "failed", error }])));
   }
@@ -140,12 +139,13 @@ class PartRun<E extends WarifuEvent> {
     return splitBefore(this.part, this.#items[Math.ceil(this.#items.length / 2)]);
   }
 
-  /** Gives the error to every event without a result. Their transactions would fail in the same way. */
-  #endAll(error: unknown): void {
+  /** Gives the error to every event without a result, which leaves no part to run. Each would fail in the same way. */
+  #endAll(error: unknown): Part<E>[] {
     const ran = new Set(this.#items);
     const run = ran.size === 1 ? "OWN" : "SHARED";
     for (const member of this.state.open(this.state.members)) {
       this.state.end(member, { decision: "FAILED", accepted: false, error }, ran.has(member) ? run : "NONE");
     }
+    return [];
   }
 }
