@@ -18,7 +18,7 @@ const mocking = ["test/consumer/library-checks.test.ts", "test/core/lost-work.te
 /** These use sockets or processes. They run apart from the files that count fake timers, which late I/O could upset. */
 const io = [
   "test/{http,runtimes}/*.test.ts",
-  "test/client/{blocked,http,http2,key-file,refusals,server,streams}.test.ts",
+  "test/client/{blocked,do-batch,http,http2,key-file,refusals,server,streams}.test.ts",
   "test/consumer/lambda.test.ts",
   "test/failopen/journal-node.test.ts",
   "test/otel/server.test.ts",

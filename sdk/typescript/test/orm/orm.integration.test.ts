@@ -7,6 +7,7 @@ import type { DataSource } from "typeorm";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Executor } from "../../src/pg.js";
 import { openDatabase, type Database } from "../pg/postgres.js";
+import { batchTests } from "./batch.js";
 import { commitTests, ownCommitTests } from "./commit.js";
 import { caughtErrorTests, inboxTests } from "./inbox.js";
 import { libraries } from "./libraries.js";
@@ -24,6 +25,7 @@ afterAll(() => database.stop());
 describe.each(Object.entries(libraries))("%s", (name, connect) => {
   const fixture = new Fixture(() => database, connect);
   inboxTests(fixture);
+  batchTests(fixture);
   outboxTests(fixture);
   networkTests(fixture, name);
   commitTests(fixture);

@@ -48,34 +48,25 @@ test("invalid tenant names and unknown dialects are rejected", () => {
   );
 });
 
-/** Maps our SQL to the Go SDK's. We select times, numbers and bytes as text, and Go uses the driver's types. */
+/** Maps our SQL to the Go SDK's. We select times and bytes as text, and Go uses the driver's types. */
 const goEquivalents: Readonly<Record<string, string>> = {
-  " floor(extract(epoch FROM recorded_at) * 1000)::INT8::TEXT AS recorded_ms": " recorded_at",
   " floor(extract(epoch FROM now()) * 1000)::INT8::TEXT AS now_ms": " now()",
-  "(coalesce(": "coalesce(",
-  ")::TEXT AS synchronous": "",
   "encode(i.key_hash, 'hex') AS key_hex": "i.key_hash",
-  "encode(body, 'hex') AS body": "body",
-  "outcome::TEXT AS outcome": "outcome",
-  "omitted::TEXT AS omitted": "omitted",
 };
 
-test("the SQL matches the Go SDK's, except for casts to text", () => {
-  const { forget, recorded, sideLock, sidePut, sideDelete, ...shared } = statementsOf("warifu_inbox");
+// The statements for events take their lists in another form than Go's. go.ts checks that both share the rows.
+test("the SQL of sweeps, side rows and savepoints matches the Go SDK's, except for casts to text", () => {
+  const { poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete } = statementsOf("warifu_inbox");
   const lock = sideLock.replace("RETURNING metadata", "RETURNING metadata::INT8");
   for (const [name, ours] of Object.entries({ lock, put: sidePut, delete: sideDelete })) {
     expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(ours);
   }
-  const files: Record<string, string> = { lock: "lock.postgres", sweepScan: "sweep_scan" };
-  for (const [name, ours] of Object.entries(shared)) {
-    const file = new URL(`../../../go/inbox/sql/postgres/queries/${files[name] ?? name}.sql`, import.meta.url);
+  for (const [name, ours] of Object.entries({ poison, sweep_scan: sweepScan, sweep, clock })) {
+    const file = new URL(`../../../go/inbox/sql/postgres/queries/${name}.sql`, import.meta.url);
     const theirs = readFileSync(file, "utf8").replace(/^--.*\n/gm, "").trim();
     const same = Object.entries(goEquivalents).reduce((text, [from, to]) => text.replace(from, to), ours);
     expect([name, same.replace(/\s+/g, " ")]).toEqual([name, theirs.replace(/\s+/g, " ")]);
   }
-  // These two statements are not compared with a file of the Go SDK. Outcome 0 marks an unfinished record.
-  expect(recorded).toContain("WHERE key_hash = $1");
-  expect(forget).toContain("AND outcome = 0");
   for (const name of ["set", "undo", "release"] as const) {
     const file = new URL(`../../../go/inbox/sql/savepoint/${name}.sql`, import.meta.url);
     expect(readFileSync(file, "utf8")).toContain(savepoint[name].replace("_effect", "_event"));

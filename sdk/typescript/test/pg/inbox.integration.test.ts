@@ -6,6 +6,7 @@
 import "./replication.js";
 import { afterAll, beforeAll, describe, onTestFinished } from "vitest";
 import { applyTests } from "./apply.js";
+import { batchTests } from "./batch.js";
 import { clockTests } from "./clock.js";
 import { controlTests } from "./control.js";
 import { cutTests } from "./cut-connections.js";
@@ -36,6 +37,9 @@ const open = async (): Promise<Shop> => {
 
 describe("apply and run", () => {
   applyTests(open);
+});
+describe("runBatch", () => {
+  batchTests(open);
 });
 describe("rejections", () => {
   rejectionTests(open);
