@@ -29,7 +29,7 @@ export async function collectReports<T extends object>(
   const reports: (Report | undefined)[] = values.map(() => undefined);
   const items = values.map((value, i): T & ItemReporter => ({
     complete: (completion) => {
-      reports[i] ??= isError(completion) ? failure(completion) : { kind: "completed", completion: snapshot(completion ?? {}) };
+      reports[i] ??= completed(completion);
     },
     fail: (error) => {
       reports[i] ??= failure(error);
@@ -45,6 +45,14 @@ export async function collectReports<T extends object>(
     thrown = failure(error);
   }
   return { reports: [...reports], thrown }; // a late report does not reach the copy
+}
+
+/** The report of `complete()` without an argument. Its completion needs no copy and no validation. */
+export const bareSuccess: Report = { kind: "completed", completion: Object.freeze({}) };
+
+function completed(completion: Completion | null | undefined): Report {
+  if (completion === undefined || completion === null) return bareSuccess;
+  return isError(completion) ? failure(completion) : { kind: "completed", completion: snapshot(completion) };
 }
 
 export function unreported(): FailureReport {

@@ -46,8 +46,12 @@ interface NodeCrypto {
   hash(algorithm: string, data: Uint8Array, encoding: "hex"): string;
 }
 
+/** Loading it costs as much as hashing an event's key. */
+let loaded: NodeCrypto | undefined;
+
 function nodeCrypto(): NodeCrypto | undefined {
-  return builtinLoader()?.("node:crypto") as NodeCrypto | undefined; // the loader is untyped
+  const load = builtinLoader();
+  return load && (loaded ??= load("node:crypto") as NodeCrypto); // the loader is untyped
 }
 
 /** Uses Node's implementation where it exists. The portable one blocks the event loop far longer on a large response. */

@@ -87,11 +87,11 @@ export function insert(
   query: QueryFn,
 ): Promise<Answer> {
   return query(settings.statements.insert, [
-    keysOf(entries),
+    entries.map(({ key }) => key).join(),
     tenant,
-    textArray(entries.map(({ event }) => event.consumer)),
+    entries.map(({ event }) => event.consumer).join(),
     textArray(entries.map(({ event }) => event.id)),
-    textArray(entries.map(({ digests }) => digests)),
+    entries.map(({ digests }) => digests).join("\n"),
     microseconds(settings.retentionMs),
     new Date(Date.now() - clockToleranceMs).toISOString(),
     succeeded ? "1" : "0",
@@ -100,13 +100,14 @@ export function insert(
 
 /** Removes the records of events whose time is unusable. Returns their later copies with a usable time, which need their own. */
 async function admitNew<E extends Entry>(session: Session, entries: readonly E[], admission: Admission<E>): Promise<E[]> {
+  const { retentionMs } = session.settings;
   const local = new Date();
   const accepted = new Set<string>();
   const refused = new Set<string>();
   const again: E[] = [];
   for (const entry of entries) {
     const isCopy = accepted.has(entry.key);
-    const refusal = isCopy ? undefined : refuseTime(entry.event, admission.began, local, session.settings.retentionMs);
+    const refusal = isCopy ? undefined : refuseTime(entry.event, admission.began, local, retentionMs);
     if (refusal !== undefined) admission.decided.set(entry, refusal);
     else if (refused.has(entry.key)) again.push(entry);
     else (isCopy ? admission.copies : admission.fresh).push(entry);

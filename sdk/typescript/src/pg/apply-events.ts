@@ -7,7 +7,9 @@ import { undoTimeoutMs } from "./commit-guard.js";
 import { withTimeout } from "./deadline.js";
 import type { QueryFn } from "./driver.js";
 import { allowCommit, forbidCommit, savepoint } from "./queries.js";
-import { completionColumns, dateOf, duplicateOf, isBareSuccess, notAccepted, rowReader, storedOf } from "./record.js";
+import {
+  completionColumns, completionValues, dateOf, duplicateOf, isBareSuccess, notAccepted, rowReader, storedOf,
+} from "./record.js";
 import { classifyHandlerError, sqlState } from "./retry.js";
 import type { Session, TxHandler } from "./session.js";
 import { TransactionControlError, withoutTransactionControl } from "./transaction-control.js";
@@ -133,10 +135,15 @@ const missingRecord =
 
 /** Returns false if a record is missing. */
 async function store(session: Session, outcomes: readonly Outcome<Entry>[], succeeded: boolean): Promise<boolean> {
-  if (outcomes.length === 0) return true;
+  const [first] = outcomes;
+  if (first === undefined) return true;
+  const { complete, completeOne } = session.settings.statements;
+  if (outcomes.length === 1 && !succeeded) {
+    return (await session.query(completeOne, [first.entry.key, ...completionValues(first.stored)])).rowCount === 1;
+  }
   const keys = keysOf(outcomes.map(({ entry }) => entry));
   const columns = completionColumns(outcomes.map(({ stored }) => stored));
-  const { rowCount } = await session.query(session.settings.statements.complete, [keys, ...columns, succeeded ? "1" : "0"]);
+  const { rowCount } = await session.query(complete, [keys, ...columns, succeeded ? "1" : "0"]);
   return rowCount === outcomes.length;
 }
 

@@ -1,6 +1,6 @@
 /** Decides what the reports of an inbox batch's run mean for its transaction. */
 
-import { type FailureReport, type Report, type RunReports, unreported } from "../batch-call/reports.js";
+import { type FailureReport, type Report, type RunReports, bareSuccess, unreported } from "../batch-call/reports.js";
 import type { Completion } from "../api/event.js";
 import { RejectError, RetryableError, findMark, scopeError } from "../do/handler-error.js";
 import { checkCompletion } from "./validate.js";
@@ -32,6 +32,7 @@ export function review<T>(items: readonly T[], { reports, thrown }: RunReports, 
 }
 
 function outcomeOf(report: Report, keepRejectedWrites: boolean): Report | Objection {
+  if (report === bareSuccess) return report;
   if (report.kind === "completed") return outcomeOfCompletion(report.completion, keepRejectedWrites);
   const mark = findMark(report.error);
   if (mark instanceof RejectError) return outcomeOfCompletion(mark.completion, keepRejectedWrites);

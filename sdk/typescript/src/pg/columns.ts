@@ -29,11 +29,8 @@ export function encodeDigests(digests: readonly Digest[]): string {
 /** Encodes a JSON object as Go's encoding/json does: keys sorted by bytes, and HTML characters escaped. */
 export function encodeMap(entries: readonly (readonly [key: string, value: string])[]): string {
   const sorted = [...entries].sort(([a], [b]) => compareBytes(utf8(a), utf8(b)));
-  return `{${sorted.map((pair) => pair.map(quoted).join(":")).join(",")}}`;
-}
-
-function quoted(text: string): string {
-  return JSON.stringify(text).replace(/[<>&\u2028\u2029]/g, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
+  const json = `{${sorted.map(([key, value]) => `${JSON.stringify(key)}:${JSON.stringify(value)}`).join(",")}}`;
+  return json.replace(/[<>&\u2028\u2029]/g, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
 function compareBytes(a: Uint8Array, b: Uint8Array): number {

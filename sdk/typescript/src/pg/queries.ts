@@ -9,17 +9,20 @@
  * the keys, and skips that key if the transaction commits. The order of the keys keeps overlapping batches from deadlocking.
  * Retention starts no earlier than $7, the application's time minus one minute, in case the database's clock is behind.
  * $8 is the outcome to insert. Only PostgreSQL has `forbidCommit`, so other databases always get 0.
+ * The lists that cannot contain their separator are not array literals, which take longer to write and to parse.
  */
 export const insert = `\
 WITH inserted AS (
   INSERT INTO warifu_inbox (
     key_hash, tenant, consumer, event_id, digests,
     outcome, omitted, content_type, metadata, recorded_at, expires_at)
-  SELECT e.key_hash, $2::TEXT, e.consumer, e.event_id, e.digests,
+  SELECT decode(e.key_hex, 'hex'), $2::TEXT, e.consumer, e.event_id, e.digests,
     (SELECT CASE WHEN version() LIKE 'PostgreSQL%' THEN $8::INT2 ELSE 0 END), 0, '', '', now(),
     (SELECT greatest(now(), $7::TIMESTAMPTZ) + $6::INT8 * INTERVAL '1 microsecond')
-  FROM unnest($1::BYTEA[], $3::TEXT::TEXT[], $4::TEXT::TEXT[], $5::TEXT::TEXT[]) AS e (key_hash, consumer, event_id, digests)
-  ORDER BY e.key_hash
+  FROM unnest(
+    string_to_array($1::TEXT, ','), string_to_array($3::TEXT, ','), $4::TEXT::TEXT[], string_to_array($5::TEXT, chr(10))
+  ) AS e (key_hex, consumer, event_id, digests)
+  ORDER BY 1
   ON CONFLICT (key_hash) DO NOTHING
   RETURNING key_hash, outcome)
 SELECT coalesce(string_agg(encode(key_hash, 'hex'), ','), '') AS inserted, coalesce(max(outcome), 0)::TEXT AS outcome,
@@ -60,6 +63,12 @@ UPDATE warifu_inbox AS i SET
 FROM unnest($1::BYTEA[], $2::INT2[], $3::INT2[], $4::TEXT::TEXT[], $5::TEXT::TEXT[], $6::BYTEA[])
   AS c (key_hash, outcome, omitted, content_type, metadata, body)
 WHERE i.key_hash = c.key_hash AND i.outcome = $7::INT2 AND (i.outcome = 0 OR i.recorded_at = now())`;
+
+/** `complete` for one record that was inserted without an outcome. Planning a join would slow every single event down. */
+export const completeOne = `\
+UPDATE warifu_inbox SET
+  outcome = $2::INT2, omitted = $3::INT2, content_type = $4::TEXT, metadata = $5::TEXT, body = decode($6::TEXT, 'hex')
+WHERE key_hash = decode($1::TEXT, 'hex') AND outcome = 0`;
 
 /** Undoes `insert` for events whose time is unusable, and leaves the caller's transaction usable. */
 export const forget = `\

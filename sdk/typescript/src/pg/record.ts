@@ -110,15 +110,19 @@ export function isBareSuccess({ outcome, omitted, body, contentType, metadata }:
   return body.length === 0 && contentType === "" && Object.keys(metadata).length === 0;
 }
 
-/** Returns completions as array parameters, in the order of the UPDATE that stores them. The caller prepends the rows' keys. */
+type CompletionValues = [outcome: string, omitted: string, contentType: string, metadata: string, bodyHex: string | null];
+
+/** Returns a completion as SQL parameters, in the order of the UPDATE that stores it. The caller prepends the row's key. */
+export function completionValues(s: Stored): CompletionValues {
+  const [outcome, omitted] = [outcomes.indexOf(s.outcome), omissions.indexOf(s.omitted)];
+  return [String(outcome), String(omitted), s.contentType, encodeMetadata(s.metadata), s.body.length > 0 ? hexOf(s.body) : null];
+}
+
+/** Like `completionValues`, with an array for each parameter. */
 export function completionColumns(all: readonly Stored[]): string[] {
-  return [
-    textArray(all.map((s) => String(outcomes.indexOf(s.outcome)))),
-    textArray(all.map((s) => String(omissions.indexOf(s.omitted)))),
-    textArray(all.map((s) => s.contentType)),
-    textArray(all.map((s) => encodeMetadata(s.metadata))),
-    bytesArray(all.map((s) => (s.body.length > 0 ? hexOf(s.body) : null))),
-  ];
+  const rows = all.map(completionValues);
+  const texts = ([0, 1, 2, 3] as const).map((column) => textArray(rows.map((row) => row[column])));
+  return [...texts, bytesArray(rows.map((row) => row[4]))];
 }
 
 function encodeMetadata(metadata: Stored["metadata"]): string {

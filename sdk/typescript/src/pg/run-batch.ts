@@ -96,6 +96,7 @@ class PartRun<E extends WarifuEvent> {
     }
     const items = fresh.filter(({ rejection }) => rejection === undefined);
     const completions = items.length === 0 ? [] : await this.#handle(items, run);
+    if (items.length === fresh.length) return completions;
     let next = 0;
     return fresh.flatMap(({ rejection }) => rejection ?? completions[next++] ?? []);
   }

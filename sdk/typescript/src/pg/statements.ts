@@ -1,6 +1,8 @@
 /** Validates the inbox table's name, and substitutes it into the schema and the queries. */
 
-import { clock, complete, forget, get, insert, lock, poison, recorded, sideDelete, sideLock, sidePut, sweep, sweepScan } from "./queries.js";
+import {
+  clock, complete, completeOne, forget, get, insert, lock, poison, recorded, sideDelete, sideLock, sidePut, sweep, sweepScan,
+} from "./queries.js";
 import { schema } from "./schema.js";
 
 export const defaultTable = "warifu_inbox";
@@ -48,7 +50,7 @@ export function ddl(dialect: Dialect = "postgres", name: string = defaultTable):
 }
 
 const templates = {
-  insert, get, recorded, lock, complete, forget, poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete,
+  insert, get, recorded, lock, complete, completeOne, forget, poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete,
 };
 
 export type Statements = Readonly<Record<keyof typeof templates, string>>;
@@ -61,6 +63,7 @@ export function statementsOf(name: string): Statements {
     recorded: text("recorded"),
     lock: text("lock"),
     complete: text("complete"),
+    completeOne: text("completeOne"),
     forget: text("forget"),
     poison: text("poison"),
     sweepScan: text("sweepScan"),

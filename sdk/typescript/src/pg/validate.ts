@@ -27,7 +27,7 @@ export function checkEvent(e: WarifuEvent): void {
   if (digests.length > digestsMax) throw invalid("digests", "at most 8 digests");
   const seen = new Set<string>();
   for (const { scheme, value } of digests) {
-    if (scheme === "" || !isText(scheme) || codePointCount(scheme) > schemeCharsMax) {
+    if (scheme === "" || !isText(scheme) || hasMoreCodePoints(scheme, schemeCharsMax)) {
       throw invalid("digests.scheme", "1-64 characters of UTF-8 without NUL");
     }
     if (value.length === 0 || value.length > digestBytesMax) throw invalid("digests.value", "1-64 bytes");
@@ -37,8 +37,8 @@ export function checkEvent(e: WarifuEvent): void {
 }
 
 /** The server counts code points, but `length` counts UTF-16 code units. */
-function codePointCount(text: string): number {
-  return Array.from(text).length;
+function hasMoreCodePoints(text: string, max: number): boolean {
+  return text.length > max && Array.from(text).length > max;
 }
 
 /** Whether an event is so old that its record may have expired. Throws INVALID if its time is in the future. */
@@ -61,7 +61,7 @@ export function checkCompletion(c: Completion): void {
   if (mistake !== undefined) throw invalid(mistake.field.replace("completion.", ""), mistake.limit);
   const entries = Object.entries(c.metadata ?? {});
   const contentType = c.contentType ?? "";
-  if (codePointCount(contentType) > contentTypeCharsMax) throw invalid("content_type", "at most 255 characters");
+  if (hasMoreCodePoints(contentType, contentTypeCharsMax)) throw invalid("content_type", "at most 255 characters");
   let size = 0;
   for (const [key, value] of entries) size += utf8(key).length + utf8(value).length;
   if (entries.length > metadataEntriesMax || size > metadataBytesMax) throw invalid("metadata", "at most 16 entries and 4 KiB in total");
