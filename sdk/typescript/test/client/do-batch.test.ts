@@ -161,6 +161,7 @@ test.each<[string, string, () => unknown]>([
 test("if every event fails with one shared error, there are 2n - 1 runs and each is released", async () => {
   const { runs, send, states } = setup();
   const shared = new Error("wrapped", { cause: retryable(badError()) });
+  await setup().send("e", () => Promise.reject(shared)); // must not use up the error's mark
   const results = await send("a b c d", () => Promise.reject(shared));
   expect(results.map((result) => result.decision === "FAILED" && isRetryable(result.error))).toEqual([true, true, true, true]);
   expect([runs.length, await states("a b c d")]).toEqual([7, "RELEASED RELEASED RELEASED RELEASED"]);

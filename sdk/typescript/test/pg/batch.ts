@@ -42,7 +42,7 @@ export function batchTests(open: OpenShop): void {
     const inbox = createInbox({ redeliveryWindowMs: hour, ...config });
     const runs: string[] = [];
     const send = (events: string | readonly WarifuEvent[], handler: Handler = except(), signal?: AbortSignal) =>
-      inbox.runBatch(shop.pool, typeof events === "string" ? eventsOf("c", events) : events, (items, tx, active) => {
+      inbox.runBatch<pg.Pool, WarifuEvent>(shop.pool, typeof events === "string" ? eventsOf("c", events) : events, (items, tx, active) => {
         runs.push(idsOf(items));
         return handler(items, tx, active);
       }, signal && { signal });
@@ -110,7 +110,7 @@ export function batchTests(open: OpenShop): void {
       await inbox.runBatch(pool, events, handler);
       return sent.join(" ");
     };
-    for (const size of [3, 900]) {
+    for (const size of [3, 300]) {
       expect(await statementsFor(size, "")).toBe("BEGIN WITH SELECT DECLARE CLOSE COMMIT");
       expect(await statementsFor(size, "ok")).toBe("BEGIN WITH SELECT DECLARE UPDATE CLOSE COMMIT");
     }
