@@ -43,7 +43,7 @@ export type { InboxBatchResult, InboxFailed } from "./pg/batch-state.js";
 export type { InboxBatchHandler } from "./pg/run-batch.js";
 export type { Answer, ClientOf, ConnectionPool, PooledClient, Queryable, TransactionClient } from "./pg/driver.js";
 export type { InboxConfig } from "./pg/config.js";
-export type { DatabaseInbox, DeliveryOptions, Inbox } from "./pg/inbox.js";
+export type { BatchInbox, DatabaseInbox, DeliveryOptions, Inbox } from "./pg/inbox.js";
 export { createInbox } from "./pg/inbox.js";
 export type { Database, Executor, Transaction, TransactionOf } from "./pg/executor.js";
 export { OutboxError, type OutboxEvent } from "./pg/outbox/event.js";

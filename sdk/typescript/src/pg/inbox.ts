@@ -180,21 +180,6 @@ export interface DatabaseInbox extends Inbox {
     options?: DeliveryOptions,
   ): Promise<InboxResult>;
 
-  /**
-   * Like `run` for many events. One transaction records them all and gives the handler the new ones, with a number of
-   * statements that does not depend on the batch's size. It returns a result for each event, in order, which is FAILED
-   * where `run` would throw. Pass each to `disposition`. Records are inserted in the order of their keys, so overlapping
-   * batches do not deadlock on them. The handler must order its own updates.
-   *
-   * @throws TypeError, or WarifuError of kind INVALID, only for unusable arguments.
-   */
-  runBatch<D extends Database, E extends WarifuEvent>(
-    db: D,
-    events: readonly E[],
-    handler: InboxBatchHandler<TransactionOf<D>, E>,
-    options?: DeliveryOptions,
-  ): Promise<InboxBatchResult[]>;
-
   /** See {@link Inbox.forTenant}. */
   forTenant(name: string): DatabaseInbox;
 
@@ -213,16 +198,37 @@ export interface DatabaseInbox extends Inbox {
   runSweeper(db: Queryable | Database, options: { readonly signal: AbortSignal }): Promise<void>;
 }
 
+/** What `createInbox` returns. Your own `Inbox` or `DatabaseInbox` needs no batches. */
+export interface BatchInbox extends DatabaseInbox {
+  /**
+   * Like `run` for many events. One transaction records them all and gives the handler the new ones, with a number of
+   * statements that does not depend on the batch's size. It returns a result for each event, in order, which is FAILED
+   * where `run` would throw. Pass each to `disposition`. Records are inserted in the order of their keys, so overlapping
+   * batches do not deadlock on them. The handler must order its own updates.
+   *
+   * @throws TypeError, or WarifuError of kind INVALID, only for unusable arguments.
+   */
+  runBatch<D extends Database, E extends WarifuEvent>(
+    db: D,
+    events: readonly E[],
+    handler: InboxBatchHandler<TransactionOf<D>, E>,
+    options?: DeliveryOptions,
+  ): Promise<InboxBatchResult[]>;
+
+  /** See {@link Inbox.forTenant}. */
+  forTenant(name: string): BatchInbox;
+}
+
 /**
  * Creates an inbox. It does not connect to the database or start background work.
  *
  * @throws TypeError that lists every configuration error.
  */
-export function createInbox(config: InboxConfig): DatabaseInbox {
+export function createInbox(config: InboxConfig): BatchInbox {
   return inboxOf(settingsOf(config), "");
 }
 
-function inboxOf(settings: Settings, tenant: string): DatabaseInbox & HasSideRows {
+function inboxOf(settings: Settings, tenant: string): BatchInbox & HasSideRows {
   const contextOf = (options: DeliveryOptions | undefined): RunContext => ({ settings, tenant, signal: options?.signal });
   // The casts are safe, because each handler gets the caller's own events, and a transaction of the caller's database.
   return {
