@@ -72,7 +72,7 @@ export function batchTests(open: OpenShop): void {
     expect([await inbox.runBatch(shop.pool, [], except()), shop.pool.totalCount]).toEqual([[], 0]);
     await expect(inbox.runBatch(shop.pool, [], undefined as never)).rejects.toMatchObject({ kind: "INVALID", field: "handler" });
     await expect(inbox.runBatch(shop.pool, "a" as never, except())).rejects.toMatchObject({ kind: "INVALID", field: "events" });
-    await expect(inbox.runBatch({} as pg.Pool, [], except())).rejects.toThrow(TypeError);
+    await expect(inbox.runBatch({} as ConnectionPool, [], except())).rejects.toThrow(TypeError);
   });
 
   test("a batch writes the same rows as single events do", async () => {
