@@ -48,7 +48,7 @@ export function batchTests(fixture: Fixture): void {
   test.each(["COMMIT", "ROLLBACK"])("a raw %s in a batch neither loses nor repeats an event", async (statement) => {
     const events = eventsOf("orders", "a b");
     let runs = 0;
-    await inbox.runBatch(fixture.library.db, events, async (items, tx) => {
+    await inbox.runBatch(fixture.library.db, events, async (_, tx) => {
       if (++runs > 1) return;
       await fixture.raw(tx, "DO 'BEGIN PERFORM pg_sleep(0.002); END'");
       await fixture.raw(tx, statement).catch(ignore);
