@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"slices"
@@ -50,15 +51,17 @@ func (a *applyCall) insert(ctx context.Context, entries []*entry, presume bool, 
 		args = append(args, time.Now().Add(-clockTolerance), presume)
 	}
 	args = append(args, tables.Rows(a.tx.Dialect(), consumers, ids, digests)...)
-	var key []byte
+	var returned []byte
 	var outcome int64
-	into := []any{&key, &outcome, (*dbTime)(&a.began), &a.synchronous}
+	into := []any{&returned, &outcome, (*dbTime)(&a.began), &a.synchronous}
 	return tables.Each(ctx, a.tx, a.statements.insert, args, func(row sqltx.Row) error {
 		if err := row.Scan(into...); err != nil {
 			return err
 		}
 		a.presumed = warifu.Outcome(outcome) //nolint:gosec // 0 or 1
-		inserted(key)
+		for key := range slices.Chunk(returned, sha256.Size) {
+			inserted(key)
+		}
 		return nil
 	})
 }
@@ -115,8 +118,7 @@ func (a *applyCall) lock(ctx context.Context, tx sqltx.Tx, keys [][]byte) (locke
 // different content learns nothing about the record. A corrupt record is an error and is never
 // treated as absent.
 func (r *record) replay(given []warifu.Digest) warifu.BatchResult {
-	same, err := digestsMatch(r.digests, given)
-	switch {
+	switch same, err := digestsMatch(r.digests, given); {
 	case err != nil:
 		return warifu.BatchResult{Err: err}
 	case !same:
@@ -210,17 +212,23 @@ func (d *dbTime) Scan(src any) error {
 // encodeDigests returns a JSON object that maps each scheme to its hex digest, so that operators
 // can read the column.
 func encodeDigests(digests []warifu.Digest) string {
-	byScheme := make(map[string]string, len(digests))
-	for _, d := range digests {
-		byScheme[d.Scheme] = hex.EncodeToString(d.Value)
+	text := append(make([]byte, 0, 128), '{')
+	for i, d := range digests {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		text, _ = jsontext.AppendQuote(text, d.Scheme) // it replaces invalid UTF-8
+		text = append(hex.AppendEncode(append(text, ':', '"'), d.Value), '"')
 	}
-	text, _ := json.Marshal(byScheme) // strings always encode
-	return string(text)
+	return string(append(text, '}'))
 }
 
 // digestsMatch reports whether a delivery has the stored event's content. The two must share at
 // least one scheme and agree on every shared scheme, unless neither has any digests.
 func digestsMatch(stored string, given []warifu.Digest) (bool, error) {
+	if stored == encodeDigests(given) { // the usual duplicate needs no parsing
+		return true, nil
+	}
 	var byScheme map[string]string
 	if err := json.Unmarshal([]byte(stored), &byScheme); err != nil {
 		return false, fmt.Errorf("decode the record's digests: %w", err)

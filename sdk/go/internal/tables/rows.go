@@ -34,6 +34,11 @@ var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 // Array returns an array parameter in text form. Not every driver accepts a slice.
 func Array[K Key](keys []K) string {
 	var b strings.Builder
+	size := 0
+	for _, key := range keys {
+		size += len(key) + 8 // with room for a few escapes
+	}
+	b.Grow(size)
 	b.WriteByte('{')
 	for i, key := range keys {
 		if i > 0 {
