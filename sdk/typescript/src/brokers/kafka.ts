@@ -22,7 +22,12 @@ export interface KafkaOptions {
   readonly deadLetter?: string;
   /** The topic for parked messages. Default: "TOPIC.GROUP.parked". It is read as the consumer group "GROUP.parked". */
   readonly parking?: string;
-  /** Processes each partition's records one at a time. By default, only records with the same key wait for each other. */
+  /**
+   * Processes each partition's records one at a time. By default, only records with the same key wait for each other.
+   *
+   * A batch then has at most one record of each partition, and waits for `batchWaitMs`. With `withInboxBatch`, leave this unset
+   * and make `orderKey` return the partition, which keeps the same order.
+   */
   readonly orderByPartition?: boolean;
   /** The timeouts of the group membership. */
   readonly membership?: Pick<GroupOptions, "sessionTimeout" | "rebalanceTimeout" | "heartbeatInterval">;

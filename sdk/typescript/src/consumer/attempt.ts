@@ -292,8 +292,11 @@ class AttemptRunner implements Supervisor {
 
   async #abandon<T>(working: Promise<T>, late?: (working: Promise<T>) => Promise<void>): Promise<void> {
     const { job } = this;
-    job.loop.stats.abandoned++;
-    job.warn("handler abandoned, because it ignores its cancellation");
+    const waiting = this.#batch ?? { abandoned: 0 }; // the members of a batch abandon one handler
+    if (waiting.abandoned++ === 0) {
+      job.loop.stats.abandoned++;
+      job.warn("handler abandoned, because it ignores its cancellation");
+    }
     try {
       // The attempt has already counted as a failure.
       await (late ? late(working) : working.catch(() => undefined));
@@ -301,6 +304,6 @@ class AttemptRunner implements Supervisor {
       const completed = isOmittedResultError(error);
       job.warn(`an abandoned handler finished, ${completed ? "with an invalid completion" : "and its effect may repeat"}`, { error });
     }
-    job.loop.stats.abandoned--;
+    if (--waiting.abandoned === 0) job.loop.stats.abandoned--;
   }
 }

@@ -22,6 +22,8 @@ interface MemberTask extends Task {
 }
 
 export class BatchRounds {
+  /** The members that have abandoned a run which has not ended. */
+  abandoned = 0;
   readonly #tasks: MemberTask[] = [];
   #overdue = false;
   #stopTimer: (() => void) | undefined;

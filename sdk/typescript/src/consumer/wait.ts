@@ -62,6 +62,10 @@ export class Semaphore {
     this.#free = size;
   }
 
+  get exhausted(): boolean {
+    return this.#free === 0;
+  }
+
   /** Takes a permit, first come, first served. Returns false if one of the signals aborts before a permit is free. */
   acquire(signals: Signals): Promise<boolean> | boolean {
     if (signals.some((signal) => signal?.aborted)) return false;

@@ -48,7 +48,9 @@ export function startWatchdog(loop: Loop, windows: readonly Window<Job>[]): () =
     // The loop is stalled while it has no room for a message, no handler returns, and the user's code is the reason.
     const inUserCode = jobs.some((job) => job.handlerStart !== undefined || job.reading);
     const awaitsKey = jobs.some((job) => job.reading && job.place.keyUnknown === true && !job.paused); // no later message can run
-    const stalled = runs === loop.handlerRuns && (awaitsKey || (inUserCode && windows[0]?.full() === true));
+    // Small batches can hold every handler slot long before the window is full.
+    const noRoom = windows[0]?.full() === true || (loop.settings.batchSize > 1 && loop.handlers.exhausted);
+    const stalled = runs === loop.handlerRuns && (awaitsKey || (inUserCode && noRoom));
     loop.stalledSince = stalled ? (loop.stalledSince ?? now) : undefined;
     runs = loop.handlerRuns;
   }, watchIntervalMs);

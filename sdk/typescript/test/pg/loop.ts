@@ -2,12 +2,13 @@
 
 import { getEventListeners } from "node:events";
 import { expect, it } from "vitest";
-import { createConsumer, messageId, unavailable, withInbox } from "../../src/consumer.js";
+import { createConsumer, messageId, unavailable, withInbox, withInboxBatch } from "../../src/consumer.js";
+import { createInbox } from "../../src/pg.js";
 import { type HasSideRows, sideRowKey } from "../../src/pg/attempts.js";
 import type { Inbox } from "../../src/pg/inbox.js";
 import { LogEntry, FakeBroker, handlerFailedReasons, hang, numberedIds } from "../consumer/setup.js";
 import { waitUntil } from "../time.js";
-import { newInbox, type OpenShop } from "./shop.js";
+import { hour, newInbox, type OpenShop } from "./shop.js";
 import { changeStock } from "./stock.js";
 
 export function loopTests(open: OpenShop): void {
@@ -61,6 +62,32 @@ export function loopTests(open: OpenShop): void {
     expect(runs).toEqual(["bad", "bad", "bad"]);
     const reasons = broker.queues.deadLetter.map(({ headers }) => headers["warifu-reason"]);
     expect(reasons.sort()).toEqual(["CRASHED", ...handlerFailedReasons(3)]);
+  });
+
+  it("runs redeliveries in batches, in the order of their keys, and keeps only the side row of a poison message", async () => {
+    const shop = await open();
+    const [broker, stop] = [new FakeBroker(), new AbortController()];
+    await shop.pool.query("CREATE TABLE ledger (n SERIAL, id TEXT)");
+    const handler = withInboxBatch(createInbox({ redeliveryWindowMs: hour }), shop.pool, async (items, tx) => {
+      const ids = items.map(({ message }) => message.id);
+      await tx.query("INSERT INTO ledger (id) SELECT unnest($1::TEXT[])", [ids]);
+      if (ids.includes("k0007")) await tx.query("SELECT 1 / 0");
+      for (const item of items) item.complete();
+    });
+    const [keyed, others] = [numberedIds("k", 30), numberedIds('"e\\', 20)];
+    broker.firstCount = 2;
+    broker.expires = false;
+    broker.send(keyed, { key: "k" });
+    broker.send([...others, ...[...others].reverse()]);
+    const options = { batchSize: 20, retryDelayMs: 10, maxAttempts: 2, unorderedAcrossWorkers: true, logger: { warn: () => undefined } };
+    const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
+    const running = consumer.run(stop.signal);
+    await waitUntil(() => broker.counts.acked === 70).finally(() => stop.abort());
+    await running;
+    const ledger = (await shop.pool.query<{ id: string }>("SELECT id FROM ledger ORDER BY n")).rows.map(({ id }) => id);
+    expect(ledger.filter((id) => keyed.includes(id))).toEqual(keyed.filter((id) => id !== "k0007"));
+    expect(consumer.stats()).toMatchObject({ applied: 49, duplicates: 20, deadLettered: 1 });
+    expect((await shop.pool.query("SELECT event_id FROM warifu_inbox WHERE consumer LIKE '%#%'")).rows).toEqual([{ event_id: "k0007" }]);
   });
 
   it("tells the messages at a reused position apart, also after the earlier record has expired", async () => {
