@@ -54,13 +54,11 @@ const goEquivalents: Readonly<Record<string, string>> = {
   "encode(i.key_hash, 'hex') AS key_hex": "i.key_hash",
 };
 
-// The statements for events take their lists in another form than Go's. go.ts checks that both share the rows.
-test("the SQL of sweeps, side rows and savepoints matches the Go SDK's, except for casts to text", () => {
-  const { poison, sweepScan, sweep, clock, sideLock, sidePut, sideDelete } = statementsOf("warifu_inbox");
-  const lock = sideLock.replace("RETURNING metadata", "RETURNING metadata::INT8");
-  for (const [name, ours] of Object.entries({ lock, put: sidePut, delete: sideDelete })) {
-    expect(readFileSync(new URL(`../../../go/internal/attempts/queries/${name}.sql`, import.meta.url), "utf8")).toContain(ours);
-  }
+// The statements for events and side rows take their lists in another form than Go's. go.ts checks that both share the records.
+test("the SQL of sweeps, new side rows and savepoints matches the Go SDK's, except for casts to text", () => {
+  const { poison, sweepScan, sweep, clock, sideLock } = statementsOf("warifu_inbox");
+  const newSideRow = (text: string) => [/INSERT[^)]*\)/, /\$2::TEXT, .*\n.*now\(\) \+/].map((part) => part.exec(text)![0]);
+  expect(newSideRow(sideLock)).toEqual(newSideRow(readFileSync(new URL("../../../go/internal/attempts/queries/lock.sql", import.meta.url), "utf8")));
   for (const [name, ours] of Object.entries({ poison, sweep_scan: sweepScan, sweep, clock })) {
     const file = new URL(`../../../go/inbox/sql/postgres/queries/${name}.sql`, import.meta.url);
     const theirs = readFileSync(file, "utf8").replace(/^--.*\n/gm, "").trim();
