@@ -1,4 +1,4 @@
-/** Runs one attempt at a message: it joins a batch or takes a handler slot and the isolation locks, and applies the handler timeout. */
+/** Runs one attempt at a message: it joins a batch or takes a handler slot of its own, and applies the handler timeout. */
 
 import type { Doer } from "../api/call.js";
 import { WarifuError } from "../api/error.js";
@@ -59,7 +59,6 @@ export async function claim(job: Job, effect: ClaimEffect): Promise<Input> {
   }
   const { succeeded, failed } = count(job, result);
   if (failed) job.handlerError = cause;
-  if (kind === "failed" || runner.retryAlone) job.alone = true;
   job.finished = failed ? undefined : (job.finished ?? job.loop.finished.get(job));
   const { startedAt, outcomeUnknown, rolledBack, finished } = runner;
   const timedOut = cause instanceof HandlerTimeoutError;
@@ -123,8 +122,9 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
 }
 
 /** A message that has failed or crashed before runs alone, or it would fail new neighbours again and again. */
-function sharesBatch({ loop, alone, state: { schedule } }: Job, { isolation }: ClaimEffect): boolean {
-  return loop.settings.batchSize > 1 && isolation === "shared" && !alone && schedule.failures === 0 && schedule.costly === 0;
+function sharesBatch({ loop, alone, handlerError, state: { schedule } }: Job, { isolation }: ClaimEffect): boolean {
+  const failed = (handlerError !== undefined && !isUnavailable(handlerError)) || schedule.failures > 0 || schedule.costly > 0;
+  return loop.settings.batchSize > 1 && isolation === "shared" && !alone && !failed;
 }
 
 /** Takes the isolation lock, and returns the function that releases it. */
@@ -212,7 +212,8 @@ class AttemptRunner implements Supervisor {
       let handling: Promise<Attempt> | undefined;
       job.loop.unfinished.add(this);
       try {
-        const wrapped = settings.around(message, () => (handling = ahead ? Promise.resolve(ahead) : settings.handler.handle(call)));
+        const handle = (): Promise<Attempt> => (ahead ? Promise.resolve(ahead) : settings.handler.handle(call));
+        const wrapped = settings.around(message, () => (handling = handle()));
         // When the shutdown timeout passes, stop waiting for a custom handler, which could hang. Wait a little longer for
         // one that runs under `supervise`, which may be storing a completion.
         const attempt = await unlessAborted(wrapped, abandon.signal);
@@ -223,6 +224,7 @@ class AttemptRunner implements Supervisor {
       }
     } finally {
       this.progress.ended = true;
+      job.alone ||= this.retryAlone;
       job.loop.unfinished.delete(this);
       job.handlerStart = undefined;
       leave();

@@ -61,7 +61,7 @@ export class Gatherer {
 
   constructor(private readonly worker: Worker) {}
 
-  /** Waits for the member's batch to start. The member must then leave it. Returns undefined if the message is taken back first. */
+  /** Waits for the batch to start, which the member must then leave. Returns undefined if the message is taken back first. */
   async join(member: Member, followers: number): Promise<BatchRounds | undefined> {
     const { batchSize, batchWaitMs } = this.worker.settings;
     const batch = (this.#open ??= this.#begin());

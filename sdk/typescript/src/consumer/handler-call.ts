@@ -26,7 +26,7 @@ export type Attempt =
 /** The part of a batch handler that makes several attempts together. */
 export interface BatchRunner {
   /** Returns each call's outcome. The calls are in the order in which their messages arrived. */
-  run(calls: readonly HandlerCall[]): Promise<Attempt>[];
+  readonly run: (calls: readonly HandlerCall[]) => Promise<Attempt>[];
   /**
    * An inbox sets this to its handler's `handle`. Messages run ahead only if the loop calls that function itself, because they
    * would bypass a wrapper. See run-ahead.ts.

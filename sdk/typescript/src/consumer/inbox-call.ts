@@ -7,10 +7,12 @@ import type { InboxBatchResult } from "../pg/batch-state.js";
 import type { Attempt, HandlerCall } from "./handler-call.js";
 import { notRun, type Supervisor } from "./supervisor.js";
 
+/** Makes one run of the user's handler. */
+export type Enter = <T>(run: () => Promise<T>) => Promise<T>;
+
 /** How `withInbox` or `withInboxBatch` reaches its inbox. The results are in the order of the events. */
 export interface InboxAccess {
-  /** It must make each run of the user's handler through `enter`. */
-  apply(calls: readonly HandlerCall[], signal: AbortSignal, enter: <T>(run: () => Promise<T>) => Promise<T>): Promise<InboxBatchResult[]>;
+  apply(calls: readonly HandlerCall[], signal: AbortSignal, enter: Enter): Promise<InboxBatchResult[]>;
   /** Gives undefined for an event without a record. It stores nothing, and waits for running attempts. */
   lookUp(events: readonly WarifuEvent[], signal: AbortSignal): Promise<(Attempt | undefined)[]>;
   readonly sideRows: ((events: readonly Pick<WarifuEvent, "consumer" | "id">[]) => SideRows) | undefined;

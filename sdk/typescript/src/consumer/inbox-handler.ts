@@ -92,7 +92,8 @@ export function withInboxBatch<D extends Database>(
       apply: (calls, signal, enter) => {
         const events = calls.map((call) => ({ ...call.event, orderKey: supervisorOf(call).lane ?? "", call }));
         return inbox.runBatch(db, events, (granted, tx, active) => {
-          const items = granted.map(({ event: { call: { event, message } }, complete, fail }, index) => ({ index, event, message, complete, fail }));
+          const items = granted.map(({ event: { call }, complete, fail }, index) =>
+            ({ index, event: call.event, message: call.message, complete, fail }));
           return enter(async () => handler(items, tx, active));
         }, { signal });
       },

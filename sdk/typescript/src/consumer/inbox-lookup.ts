@@ -8,7 +8,12 @@ import type { Attempt } from "./handler-call.js";
 
 const noRecord = "the event has no record";
 
-export async function lookUp(inbox: Inbox, pool: ConnectionPool, event: WarifuEvent, signal: AbortSignal): Promise<Attempt | undefined> {
+export async function lookUp(
+  inbox: Inbox,
+  pool: ConnectionPool,
+  event: WarifuEvent,
+  signal: AbortSignal,
+): Promise<Attempt | undefined> {
   const state = { absent: false };
   const rollBack = (): never => {
     state.absent = true;

@@ -25,7 +25,12 @@ interface Gated {
  * Counts the calls as crashes before `apply`, and takes that back afterwards. The count needs its own transaction, because a
  * crash rolls back the handler's. A first delivery is not counted, so that a healthy message costs one transaction.
  */
-export async function withProgress(access: InboxAccess, calls: readonly InboxCall[], stop: AbortSignal, apply: () => Promise<void>): Promise<void> {
+export async function withProgress(
+  access: InboxAccess,
+  calls: readonly InboxCall[],
+  stop: AbortSignal,
+  apply: () => Promise<void>,
+): Promise<void> {
   const { sideRows } = access;
   if (sideRows === undefined) return apply();
   const gated = calls.flatMap((each): Gated[] => {
@@ -53,7 +58,7 @@ function hasFailed({ each }: Gated): boolean {
   return each.result?.outcome === "FAILED" && each.supervisor.ahead !== true;
 }
 
-/** Returns the first call of each event. It holds back those whose event this worker is running, which would look like a crash. */
+/** Returns each event's first call. An event that this worker is running is held back, or its count would look like a crash. */
 function reserve(calls: readonly Gated[]): Map<string, Gated> {
   const reserved = new Map<string, Gated>();
   for (const call of calls) {
@@ -77,7 +82,8 @@ async function count(rowsOf: RowsOf, calls: readonly Gated[], stop: AbortSignal)
   };
   const reported = (await Promise.all(calls.map((call) => resend(call).catch((error: unknown) => fail(call, error))))).flat();
   try {
-    for (const [{ each }, { found, row }] of await update(rowsOf, reported, stop, (stored, { gate }) => begin(stored, gate, Date.now()))) {
+    const begun = await update(rowsOf, reported, stop, (stored, { gate }) => begin(stored, gate, Date.now()));
+    for (const [{ each }, { found, row }] of begun) {
       each.sideRow = { state: row ? "counted" : "deferred", found };
       if (row === undefined) each.result = notRun;
     }
@@ -88,7 +94,8 @@ async function count(rowsOf: RowsOf, calls: readonly Gated[], stop: AbortSignal)
 
 async function reportFailures(rowsOf: RowsOf, calls: readonly Gated[]): Promise<void> {
   const uncounted = calls.filter(({ each }) => each.sideRow === undefined);
-  const joined = await update(rowsOf, uncounted, undefined, join).catch(() => undefined); // after an error, each delivery counts alone
+  // After an error, each delivery counts alone.
+  const joined = await update(rowsOf, uncounted, undefined, join).catch(() => undefined);
   await Promise.all(calls.map(async (call) => {
     const found = (call.each.sideRow ?? joined?.get(call))?.found;
     if (found === undefined) return;
@@ -109,7 +116,8 @@ async function endCounts(rowsOf: RowsOf, calls: readonly Gated[]): Promise<void>
   const isAccepted = ({ each: { result } }: Gated): boolean => result?.outcome === "GRANTED" || result?.outcome === "DUPLICATE";
   const accepted = calls.filter(isAccepted).map(({ each }) => each.call.event);
   if (accepted.length > 0) await inTime(undefined, (signal) => rowsOf(accepted).delete(signal)).catch(() => undefined);
-  await update(rowsOf, calls.filter((call) => !isAccepted(call)), undefined, (stored) => ({ row: withdrawn(stored) })).catch(() => undefined);
+  const others = calls.filter((call) => !isAccepted(call));
+  await update(rowsOf, others, undefined, (stored) => ({ row: withdrawn(stored) })).catch(() => undefined);
 }
 
 /**

@@ -1,16 +1,16 @@
 /** Takes the calls of an inbox to their outcomes: it checks their positions, counts them, and runs the handler. */
 
 import { BatchError } from "../api/batch.js";
-import type { InboxBatchResult } from "../pg/batch-state.js";
+import type { InboxBatchResult, InboxFailed } from "../pg/batch-state.js";
 import { inTime } from "./bookkeeping.js";
 import { keyOf } from "./finished-runs.js";
 import { isUnavailable } from "./handler.js";
 import type { Attempt, BatchRunner, HandlerCall } from "./handler-call.js";
-import { type InboxAccess, type InboxCall, pendingCalls } from "./inbox-call.js";
+import { type Enter, type InboxAccess, type InboxCall, pendingCalls } from "./inbox-call.js";
 import { withProgress } from "./inbox-progress.js";
 import { notRun, supervisorOf, type Work } from "./supervisor.js";
 
-export function inboxRunner(access: InboxAccess): { readonly run: BatchRunner["run"] } {
+export function inboxRunner(access: InboxAccess): BatchRunner {
   const run = (handlerCalls: readonly HandlerCall[]): Promise<Attempt>[] => {
     const calls = handlerCalls.map((call): InboxCall => ({ call, supervisor: supervisorOf(call) }));
     const processing = processCalls(access, calls);
@@ -65,7 +65,7 @@ async function apply(access: InboxAccess, first: InboxCall, calls: readonly Inbo
   if (calls.length === 0) return;
   const state: { results: InboxBatchResult[]; running?: Promise<unknown> } = { results: [] };
   const work: Work<void> = async (signal, started) => {
-    const enter = <T>(run: () => Promise<T>): Promise<T> => {
+    const enter: Enter = (run) => {
       for (const { call } of calls) call.granted();
       started();
       const running = run();
@@ -75,10 +75,12 @@ async function apply(access: InboxAccess, first: InboxCall, calls: readonly Inbo
     state.results = await access.apply(calls.map(({ call }) => call), signal, enter);
     await state.running?.catch(() => undefined); // the inbox does not await a hung handler, but the loop must track it
     const failure = state.results.find((result) => result.decision === "FAILED");
-    if (failure && signal.aborted) throw failure.error;
+    if (failure && signal.aborted) throw failure.error; // `supervise` adds the cause
   };
-  const cancelled = await first.supervisor.supervise(first.call.signal, work).then(() => undefined, (error: unknown) => ({ error }));
-  const runErrors = new Set(state.results.flatMap((result) => (result.decision === "FAILED" && result.run !== "NONE" ? [result.error] : [])));
+  const supervised = first.supervisor.supervise(first.call.signal, work);
+  const cancelled = await supervised.then(() => undefined, (error: unknown) => ({ error }));
+  const failures = state.results.filter((result) => result.decision === "FAILED");
+  const runErrors = new Set(failures.filter(({ run }) => run !== "NONE").map(({ error }) => error));
   for (const [i, each] of calls.entries()) {
     const result = state.results[i];
     if (result && result.decision !== "FAILED") each.result = { outcome: result.decision };
@@ -88,7 +90,7 @@ async function apply(access: InboxAccess, first: InboxCall, calls: readonly Inbo
   }
 }
 
-function failureOf(each: InboxCall, { run, error }: InboxBatchResult & { decision: "FAILED" }, runErrors: ReadonlySet<unknown>): Attempt {
+function failureOf(each: InboxCall, { run, error }: InboxFailed, runErrors: ReadonlySet<unknown>): Attempt {
   if (run === "OWN" || (run === "SHARED" && isUnavailable(error))) return { outcome: "FAILED", error };
   if (run === "SHARED") return retryAlone(each);
   // It is blocked, or has the error of a run that it was not in, as a later copy of a failed event has.

@@ -64,7 +64,7 @@ export class Job {
   paused = false;
   /** Orders the messages of a batch. */
   readonly arrival: number;
-  /** It or its batch has failed, so it shares no further batch. */
+  /** Its batch has failed as a whole, or it has failed ahead of its turn, so it shares no further batch. */
   alone = false;
   /** The accepted outcome from a batch that has taken it along, until its own attempt collects it. */
   ahead: Attempt | undefined;

@@ -27,7 +27,7 @@ const brokerTimeoutMs = 15_000;
 const lateBrokerTimeoutMs = 200;
 const schedulesMax = 4096;
 const lineagesMax = 16_384;
-/** A worker counts as recently started until it has run this many events for each slot of its window, or received this many messages. */
+/** A worker counts as recently started until it has run this many windows of events, or received this many messages. */
 const freshRuns = 4;
 const freshDeliveries = 10_000;
 

@@ -212,20 +212,21 @@ export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, need
     hideEventIds: o.hideEventIds ?? false,
     logger: o.logger ?? console,
   };
-  const rules: readonly (readonly [boolean, string])[] = [
+  const rules = [...rulesOf(s, given, needsBroker), ...(batches ? batchRulesOf(s, batching) : [])];
+  const problems = rules.filter(([ok]) => !ok).map(([, problem]) => problem);
+  if (problems.length > 0) throw new ConfigError(problems.join("; "));
+  return s;
+}
+
+type Rule = readonly [ok: boolean, problem: string];
+
+function rulesOf(s: Omit<Settings, "broker">, given: Partial<ConsumerOptions>, needsBroker: boolean): Rule[] {
+  return [
     [isName(given.name ?? ""), `name must be ${nameLimit}`],
     [!needsBroker || typeof given.broker?.connect === "function", "broker is required"],
     [typeof given.id === "function", "id is required: use messageId(), header() or jsonField()"],
     [typeof given.handler?.handle === "function", "handler is required: use withService() or withInbox()"],
     [Number.isInteger(s.concurrency) && s.concurrency >= 1 && s.concurrency <= 10_000, "concurrency must be 1-10000"],
-    [!batches || batching !== "none", "batchSize and batchWaitMs need a batch handler: use withServiceBatch() or withInboxBatch()"],
-    [!batches || (Number.isInteger(s.batchSize) && s.batchSize >= 1 && s.batchSize <= 10_000), "batchSize must be 1-10000"],
-    [!batches || windowSize(s) <= windowSizeMax, `concurrency times batchSize must be at most ${windowSizeMax}`],
-    [s.batchWaitMs >= 0 && Number.isFinite(s.batchWaitMs), "batchWaitMs must be finite and not negative"],
-    [
-      batching !== "service" || s.concurrency !== 1 || s.batchSize <= 1,
-      "concurrency 1 keeps the order of the source, which a bulk call cannot; set it to at least 2, and use orderKey for messages that need an order",
-    ],
     [s.maxAttempts >= 1, "maxAttempts must be at least 1"],
     [s.retryPeriodMs >= 0 && Number.isFinite(s.retryPeriodMs), "retryPeriodMs must be finite and not negative"],
     [s.stallTimeoutMs > 0, "stallTimeoutMs must be positive"],
@@ -240,7 +241,17 @@ export function settingsOf<O extends Omit<ConsumerOptions, "broker">>(o: O, need
     [s.drainTimeoutMs > 0, "drainTimeoutMs must be positive"],
     [(s.maxMissingIds ?? 1) >= 1, "maxMissingIds must be at least 1"],
   ];
-  const problems = rules.filter(([ok]) => !ok).map(([, problem]) => problem);
-  if (problems.length > 0) throw new ConfigError(problems.join("; "));
-  return s;
+}
+
+function batchRulesOf(s: Omit<Settings, "broker">, batching: MessageHandler["batching"]): Rule[] {
+  return [
+    [batching !== "none", "batchSize and batchWaitMs need a batch handler: use withServiceBatch() or withInboxBatch()"],
+    [Number.isInteger(s.batchSize) && s.batchSize >= 1 && s.batchSize <= 10_000, "batchSize must be 1-10000"],
+    [windowSize(s) <= windowSizeMax, `concurrency times batchSize must be at most ${windowSizeMax}`],
+    [s.batchWaitMs >= 0 && Number.isFinite(s.batchWaitMs), "batchWaitMs must be finite and not negative"],
+    [
+      batching !== "service" || s.concurrency !== 1 || s.batchSize <= 1,
+      "concurrency 1 keeps the order of the source, which a bulk call cannot; set it to at least 2, and use orderKey for messages that need an order",
+    ],
+  ];
 }

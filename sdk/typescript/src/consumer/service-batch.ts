@@ -36,9 +36,10 @@ export function withServiceBatch(
 ): MessageHandler {
   if ("attemptId" in options || "waitMs" in options) throw new ConfigError("withServiceBatch takes neither attemptId nor waitMs");
   const { attempt, ...shared } = serviceOf(client);
+  const handle: (...args: Parameters<typeof handler>) => unknown = handler; // a returned Error counts as thrown
   const runOnce: SeatHandler<Seated> = async (seats, signal) => {
     try {
-      return await handler(seats.map(({ fields, complete, fail }, index) => ({ ...fields, index, complete, fail })), signal);
+      return await handle(seats.map(({ fields, complete, fail }, index) => ({ ...fields, index, complete, fail })), signal);
     } finally {
       for (const { ended } of seats) ended();
     }

@@ -22,7 +22,10 @@ export interface Attempts {
   readonly note: string;
 }
 
-/** The rows of distinct events. Each method is one transaction. Neither retries a failed commit, which could count an attempt twice. */
+/**
+ * The rows of distinct events. Each method has its own transaction. Neither retries a failed commit, which could count an
+ * attempt twice.
+ */
 export interface SideRows {
   /** Locks the rows, and writes what `change` returns for each event, if anything. `change` runs again after a conflict. */
   update(change: (row: Attempts, index: number) => Attempts | undefined, signal: AbortSignal): Promise<void>;

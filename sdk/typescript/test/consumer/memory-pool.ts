@@ -44,7 +44,7 @@ export class MemoryPool {
 function execute(rows: Map<string, Row>, text: string, values: string[]): Row[] {
   const keys = keysOf(values[0]);
   const now = String(Date.now());
-  const select = () => keys.flatMap((key) => rows.get(key) ?? []);
+  const select = () => keys.map((key) => rows.get(key)).filter((row) => row !== undefined);
   const insert = (rowOf: (index: number) => Row) =>
     keys.filter((key, i) => !rows.has(key) && rows.set(key, { key_hex: key, content_type: "", ...rowOf(i) }));
   switch (text) {
@@ -57,7 +57,8 @@ function execute(rows: Map<string, Row>, text: string, values: string[]): Row[] 
       insert((i) => ({ event_id: textsOf(values[3])[i]!, metadata: "0" }));
       return select();
     case sql.sidePut:
-      return select().map((row, i) => Object.assign(row, { metadata: textsOf(values[1])[i], content_type: textsOf(values[2])[i] }));
+      return select().map((row, i) =>
+        Object.assign(row, { metadata: textsOf(values[1])[i]!, content_type: textsOf(values[2])[i]! }));
     case sql.sideDelete:
       for (const key of keys) rows.delete(key);
       return [];

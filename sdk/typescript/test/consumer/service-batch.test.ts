@@ -193,7 +193,9 @@ test("a message that waits behind a hung half is retried alone, without a failur
   const env = setupBatch(async (ids, _, signal) => {
     if (ids.length > 1) throw retryable("too large");
     if (ids[0] !== "hangs") return;
-    signal.addEventListener("abort", () => (reason = signal.reason));
+    signal.addEventListener("abort", () => {
+      reason = signal.reason;
+    });
     await hang();
   });
   env.broker.send(["hangs", "a"]);
@@ -282,7 +284,8 @@ test("an around that admits one attempt at a time does not block the batch", asy
 test.each([[{}, [["a"], ["b"]], 1], [{ batchSize: 10 }, [["a", "b"]], 0]])("a wrapper that hides the batches, with %o", async (options, runs, warnings) => {
   const env = setupBatch();
   env.broker.send(["a", "b"]);
-  env.start({ handler: { retention: (...args) => env.handler.retention(...args), handle: (call) => env.handler.handle(call) }, ...options });
+  const handler: MessageHandler = { retention: () => Promise.resolve(undefined), handle: (call) => env.handler.handle(call) };
+  env.start({ handler, ...options });
   await advanceSeconds(1);
   expect(env.runs).toEqual(runs);
   expect(env.logCount("batchSize")).toBe(warnings);
@@ -307,7 +310,9 @@ test("in a serverless function, each batch has one message", async () => {
 });
 
 test.each([
-  { batchSize: 0 }, { batchSize: 1.5 }, { batchSize: 10_001 }, { batchWaitMs: -1 }, { batchWaitMs: Infinity }, { concurrency: 41 }, { concurrency: 1 },
+  { batchSize: 0 }, { batchSize: 1.5 }, { batchSize: 10_001 },
+  { batchWaitMs: -1 }, { batchWaitMs: Infinity },
+  { concurrency: 41 }, { concurrency: 1 },
 ])("%o is a configuration error", (options) => {
   const env = setupBatch();
   expect(() => createConsumer({ ...env.options, handler: env.handler, ...options })).toThrow(ConfigError);

@@ -79,7 +79,8 @@ export function loopTests(open: OpenShop): void {
     broker.expires = false;
     broker.send(keyed, { key: "k" });
     broker.send([...others, ...[...others].reverse()]);
-    const options = { batchSize: 20, retryDelayMs: 10, maxAttempts: 2, unorderedAcrossWorkers: true, logger: { warn: () => undefined } };
+    const logger = { warn: () => undefined };
+    const options = { batchSize: 20, retryDelayMs: 10, maxAttempts: 2, unorderedAcrossWorkers: true, logger };
     const consumer = createConsumer({ name: "orders", broker, id: messageId(), handler, ...options });
     const running = consumer.run(stop.signal);
     await waitUntil(() => broker.counts.acked === 70).finally(() => stop.abort());

@@ -52,7 +52,7 @@ export function mayHaveProgress({ message, ran, attempt, crashes }: State, fresh
   return redelivered || ran || attempt > 0 || crashes > 0;
 }
 
-/** Whether the delivery waits for its turn, and would then claim with `noCrashes`. A batch that keeps the order may run it earlier. */
+/** Whether the delivery waits for its turn, and would then claim with `noCrashes`. An inbox batch may run it earlier. */
 export function mayRunAhead({ phase, identity, message, schedule }: State): boolean {
   return phase === "queued" && identity === "identified" && message.origin === "source" && schedule.next === 0;
 }
