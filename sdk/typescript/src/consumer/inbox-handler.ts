@@ -7,7 +7,7 @@ import type { InboxBatchResult } from "../pg/batch-state.js";
 import type { ClientOf, ConnectionPool } from "../pg/driver.js";
 import { ping, poolOf } from "../pg/database.js";
 import type { Database, TransactionOf } from "../pg/executor.js";
-import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import type { BatchInbox, DatabaseInbox, Inbox } from "../pg/inbox.js";
 import { UnsupportedLibraryError } from "../pg/unsupported.js";
 import { ConfigError, type Message } from "./broker.js";
 import type { RecordStore } from "./bookkeeping.js";
@@ -77,12 +77,12 @@ export function withInbox<P extends ConnectionPool>(
  * `unavailable`.
  */
 export function withInboxBatch<D extends Database>(
-  inbox: DatabaseInbox,
+  inbox: BatchInbox,
   db: D,
   handler: (items: readonly MessageItem[], tx: TransactionOf<D>, signal: AbortSignal) => void | Promise<void>,
 ): MessageHandler {
   const database = poolOf("withInboxBatch", db);
-  const pool = db as ConnectionPool; // a DatabaseInbox takes any database where an Inbox takes a pool
+  const pool = db as ConnectionPool; // a BatchInbox takes any database where an Inbox takes a pool
   const handle: MessageHandler["handle"] = async (call) => attemptIn(runner, withRecords(call, inbox, pool));
   const runner: BatchRunner = {
     runsAheadIn: handle,

@@ -3,7 +3,7 @@
 import type { WarifuEvent } from "../api/event.js";
 import type { ConnectionPool } from "../pg/driver.js";
 import type { Database } from "../pg/executor.js";
-import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import type { BatchInbox, Inbox } from "../pg/inbox.js";
 import type { Attempt } from "./handler-call.js";
 
 const noRecord = "the event has no record";
@@ -27,7 +27,7 @@ export async function lookUp(
 }
 
 export async function lookUpAll(
-  inbox: DatabaseInbox,
+  inbox: BatchInbox,
   db: Database,
   events: readonly WarifuEvent[],
   signal: AbortSignal,

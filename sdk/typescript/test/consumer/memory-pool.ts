@@ -8,8 +8,7 @@ type Row = Record<string, string | null>;
 
 const sql = statementsOf("warifu_inbox");
 
-/** Parses the literals of parameters.ts. */
-const keysOf = (literal = "") => literal.slice(1, -1).split(",").map((key) => key.slice(3));
+/** Parses the result of `textArray`. */
 const textsOf = (literal = "") => JSON.parse(`[${literal.slice(1, -1)}]`) as string[];
 
 export class MemoryPool {
@@ -42,14 +41,14 @@ export class MemoryPool {
 
 /** Returns the rows that the statement selects or changes. Every record is a bare success. */
 function execute(rows: Map<string, Row>, text: string, values: string[]): Row[] {
-  const keys = keysOf(values[0]);
+  const keys = values[0]?.match(/[\da-f]{64}/g) ?? [];
   const now = String(Date.now());
   const select = () => keys.map((key) => rows.get(key)).filter((row) => row !== undefined);
   const insert = (rowOf: (index: number) => Row) =>
     keys.filter((key, i) => !rows.has(key) && rows.set(key, { key_hex: key, content_type: "", ...rowOf(i) }));
   switch (text) {
     case sql.insert: {
-      const digests = textsOf(values[4]);
+      const digests = values[4]!.split("\n");
       const inserted = insert((i) => ({ digests: digests[i]!, outcome: "1", omitted: "0", metadata: "", body: null, recorded_ms: now }));
       return [{ inserted: inserted.join(), outcome: values[7]!, recorded_ms: now, synchronous: "false" }];
     }
@@ -65,6 +64,6 @@ function execute(rows: Map<string, Row>, text: string, values: string[]): Row[] 
     case sql.clock:
       return [{ now_ms: now }];
     default:
-      return text === sql.get || text === sql.complete ? select() : [];
+      return [sql.get, sql.complete, sql.completeOne].includes(text) ? select() : [];
   }
 }
