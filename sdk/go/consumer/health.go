@@ -41,7 +41,9 @@ func (c *Consumer) HealthHandler() http.Handler {
 // returns, and the user's code is the reason. It returns the number of finished runs for the next call.
 func (l *loop) observeStall(inUserCode bool, runsBefore int64) (runs int64) {
 	runs, source := l.handlerRuns.Load(), l.subscribers[0]
-	if now := time.Now(); runs == runsBefore && (inUserCode && source.window.full() || source.keyStart.Load() != nil) {
+	// Small batches can hold every slot long before the window is full.
+	noRoom := source.window.full() || l.cfg.BatchSize > 1 && len(l.handlers) == cap(l.handlers)
+	if now := time.Now(); runs == runsBefore && (inUserCode && noRoom || source.keyStart.Load() != nil) {
 		l.stalledSince.CompareAndSwap(nil, &now)
 	} else {
 		l.stalledSince.Store(nil)

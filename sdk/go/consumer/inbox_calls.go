@@ -79,10 +79,16 @@ func (h *inboxHandler[T]) checkPositions(ctx context.Context, calls []*inboxCall
 	hasFollowers := slices.ContainsFunc(calls, func(c *inboxCall) bool { return c.follower != nil })
 	var events []warifu.Event
 	var owners []*inboxCall
+	qualifiedIDs := map[string]string{}
 	for _, c := range calls {
 		if c.reuse == nil {
 			continue
 		}
+		if first, ok := qualifiedIDs[c.event.ID]; ok && first != c.reuse.id { // the earlier message has no record yet
+			c.answer(Attempt{Err: warifu.ErrInProgress})
+			continue
+		}
+		qualifiedIDs[c.event.ID] = c.reuse.id
 		events, owners = append(events, c.reuse.qualify(c.event)), append(owners, c)
 		if hasFollowers {
 			events, owners = append(events, c.event), append(owners, c)

@@ -24,7 +24,6 @@ func ServiceBatch(client *warifu.Client, fn func(ctx context.Context, items []It
 		items := make([]Item, len(granted))
 		for i, g := range granted {
 			items[i] = Item{clientHooks.NewItem(i, g.event, g.grant, &reports[i]), g.message}
-			g.started()
 		}
 		return fn(ctx, items)
 	}
@@ -62,5 +61,12 @@ func (h *serviceHandler) runBatch(ctx context.Context, tasks []task) {
 	for i := range tasks {
 		seats[i] = tasks[i].seat
 	}
-	h.batch.Run(ctx, seats)
+	run := *h.batch
+	run.Call = func(ctx context.Context, granted []grantedMessage, reports []bulk.Report[warifu.Completion]) error {
+		for _, s := range seats { // also those that wait for a later part, or a long split would time them out
+			s.Value.started()
+		}
+		return h.batch.Call(ctx, granted, reports)
+	}
+	run.Run(ctx, seats)
 }

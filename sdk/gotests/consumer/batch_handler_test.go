@@ -269,6 +269,7 @@ func TestHandlerTimeoutLimitsEachRunOfASplitBatch(t *testing.T) {
 		r.start()
 		elapse(time.Minute)
 		r.wantCommitted(numberedIDs("a", 7)...)
+		r.wantRunSizes(8, 4, 2, 1, 1, 2, 4)
 		r.wantDeadLetterCount(1)
 	})
 }
@@ -379,6 +380,37 @@ func TestMessageAtAReusedPositionIsNotOvertakenInABatch(t *testing.T) {
 		}
 		if got := r.committed(); !slices.Equal(got, []string{"old", "a", "b", "c"}) {
 			r.Errorf("effects = %v", got)
+		}
+	})
+}
+
+func TestTwoMessagesAtOnePositionOfABatchKeepTheirOrder(t *testing.T) {
+	runInboxBatchTest(t, func(r *batchTest) {
+		r.cfg.ID = offsetID
+		for i, offset := range []int{0, 0, 1} {
+			id := numberedIDs("a", 3)[i]
+			r.broker.source <- consumer.Message{ID: id, Key: "k", Raw: logEntry{offset, id}}
+		}
+		r.start()
+		elapse(time.Minute)
+		if got := r.committed(); !slices.Equal(got, numberedIDs("a", 3)) {
+			r.Errorf("effects = %v", got)
+		}
+	})
+}
+
+func TestHealthFailsWhileSmallBatchesHangInEverySlot(t *testing.T) {
+	runServiceBatchTest(t, func(r *batchTest) {
+		r.call = func(ctx context.Context, _ []consumer.Item) ([]string, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		r.start()
+		for i, id := range []string{"a", "b"} {
+			r.send(id)
+			if elapse(6 * time.Minute); errors.Is(r.consumer.Health(), consumer.ErrStalled) != (i == 1) {
+				r.Errorf("Health = %v with %d hung batches", r.consumer.Health(), i+1)
+			}
 		}
 	})
 }
