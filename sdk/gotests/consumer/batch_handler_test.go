@@ -198,18 +198,21 @@ func TestUnreportedMessageIsNotAcknowledged(t *testing.T) {
 		r.start()
 		elapse(500 * time.Millisecond)
 		r.wantCommitted("a", "c")
-		r.wantDeliveredAckedReleased(3, 2, 0)
+		r.call = nil
+		elapse(2 * time.Minute)
+		r.wantCommitted("a", "b", "c")
 	})
 }
 
 func TestUnknownOutcomeOfABatchWaitsForEachLeaseAndThenRunsAlone(t *testing.T) {
 	runServiceBatchTest(t, func(r *batchTest) {
+		r.cfg.RetryPeriod = 5 * time.Minute
 		r.failBatchesWith("poison", errHandler)
 		r.send("a", "poison", "b", "c")
 		r.start()
 		elapse(25 * time.Second)
 		r.wantRunSizes(4)
-		elapse(3 * time.Hour)
+		elapse(15 * time.Minute)
 		r.wantRunSizes(4, 1, 1, 1, 1, 1, 1, 1)
 		r.wantCommitted("a", "b", "c")
 		r.wantDeadLetterCount(1)
@@ -266,6 +269,7 @@ func TestHandlerTimeoutLimitsEachRunOfASplitBatch(t *testing.T) {
 		r.start()
 		elapse(time.Minute)
 		r.wantCommitted(numberedIDs("a", 7)...)
+		r.wantRunSizes(8, 4, 2, 1, 1, 2, 4)
 		r.wantDeadLetterCount(1)
 	})
 }
@@ -281,8 +285,10 @@ func TestCompletionsOfAHungBatchAreKept(t *testing.T) {
 		r.send("a", "b")
 		r.start()
 		elapse(5 * time.Second)
-		r.wantDeliveredAckedReleased(2, 1, 0)
-		elapse(10 * time.Minute) // the late completion of b applies
+		if s := r.consumer.Stats(); s.Applied != 1 || s.Abandoned != 1 {
+			r.Errorf("stats = %+v, want one message applied and one abandoned", s)
+		}
+		elapse(2 * time.Minute) // the late completion of b applies
 		r.wantRunSizes(2)
 	})
 }
@@ -374,6 +380,37 @@ func TestMessageAtAReusedPositionIsNotOvertakenInABatch(t *testing.T) {
 		}
 		if got := r.committed(); !slices.Equal(got, []string{"old", "a", "b", "c"}) {
 			r.Errorf("effects = %v", got)
+		}
+	})
+}
+
+func TestTwoMessagesAtOnePositionOfABatchKeepTheirOrder(t *testing.T) {
+	runInboxBatchTest(t, func(r *batchTest) {
+		r.cfg.ID = offsetID
+		for i, offset := range []int{0, 0, 1} {
+			id := numberedIDs("a", 3)[i]
+			r.broker.source <- consumer.Message{ID: id, Key: "k", Raw: logEntry{offset, id}}
+		}
+		r.start()
+		elapse(time.Minute)
+		if got := r.committed(); !slices.Equal(got, numberedIDs("a", 3)) {
+			r.Errorf("effects = %v", got)
+		}
+	})
+}
+
+func TestHealthFailsWhileSmallBatchesHangInEverySlot(t *testing.T) {
+	runServiceBatchTest(t, func(r *batchTest) {
+		r.call = func(ctx context.Context, _ []consumer.Item) ([]string, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		r.start()
+		for i, id := range []string{"a", "b"} {
+			r.send(id)
+			if elapse(6 * time.Minute); errors.Is(r.consumer.Health(), consumer.ErrStalled) != (i == 1) {
+				r.Errorf("Health = %v with %d hung batches", r.consumer.Health(), i+1)
+			}
 		}
 	})
 }

@@ -3,12 +3,17 @@
 import type { WarifuEvent } from "../api/event.js";
 import type { ConnectionPool } from "../pg/driver.js";
 import type { Database } from "../pg/executor.js";
-import type { DatabaseInbox, Inbox } from "../pg/inbox.js";
+import type { BatchInbox, Inbox } from "../pg/inbox.js";
 import type { Attempt } from "./handler-call.js";
 
 const noRecord = "the event has no record";
 
-export async function lookUp(inbox: Inbox, pool: ConnectionPool, event: WarifuEvent, signal: AbortSignal): Promise<Attempt | undefined> {
+export async function lookUp(
+  inbox: Inbox,
+  pool: ConnectionPool,
+  event: WarifuEvent,
+  signal: AbortSignal,
+): Promise<Attempt | undefined> {
   const state = { absent: false };
   const rollBack = (): never => {
     state.absent = true;
@@ -22,7 +27,7 @@ export async function lookUp(inbox: Inbox, pool: ConnectionPool, event: WarifuEv
 }
 
 export async function lookUpAll(
-  inbox: DatabaseInbox,
+  inbox: BatchInbox,
   db: Database,
   events: readonly WarifuEvent[],
   signal: AbortSignal,
