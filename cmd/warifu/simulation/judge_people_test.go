@@ -94,6 +94,7 @@ func (l *ledger) explainSilence(h *history, grant *recordState, at time.Duration
 	if r != nil {
 		knownSince, bound, what = r.to, recoveryBound, "its handler's outcome"
 	}
+	knownSince = max(knownSince, l.awaitedCall(grant, r))
 	unused := r == nil || r.to < at && !r.effect
 	switch {
 	case h.style.ownID && unused && l.disturbed(grant.holder.host, span{knownSince - abandonBound, knownSince + abandonBound}):
@@ -123,14 +124,16 @@ func (h *history) runOf(grant *recordState) *run {
 // outcomeUnknown reports whether the handler's result leaves its effect open. The proxy learns
 // nothing from a request that it has cancelled.
 func (r *run) outcomeUnknown() bool {
-	return r.effect && r.outcome != succeeded || r.history.service.entry == viaProxy && r.cancelled
+	return r.mayHaveActed() && r.outcome != succeeded || r.history.service.entry == viaProxy && r.cancelled
 }
 
 func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, intervention) {
 	// A copy of a large message has no space for its reason header.
 	is := func(r consumer.Reason) bool { return d.reason == r || d.reason == "" && h.large }
 	failures, failing := h.failuresBefore(d.at)
-	unknown := h.count(func(r *run) bool { return r.from <= d.at && (r.outcome == failed && r.effect || r.timedOut) })
+	unknown := h.count(func(r *run) bool {
+		return r.from <= d.at && (r.outcome == failed && r.mayHaveActed() || r.countsAsTimeout())
+	})
 	crashed := is(consumer.ReasonCrashed) && h.crashedOut(d.at)
 	switch {
 	case crashed && h.failure == killsAfterEffect:
@@ -162,7 +165,7 @@ func (l *ledger) explainDeadLetter(h *history, d deadLetter) (string, interventi
 func (h *history) failuresBefore(at time.Duration) (n int, during time.Duration) {
 	failures := span{never, 0}
 	for _, r := range h.runs {
-		if (r.outcome == failed || r.timedOut) && r.from <= at && !r.leftStepOpen() {
+		if (r.outcome == failed || r.countsAsTimeout()) && r.from <= at && !r.leftStepOpen() {
 			n++
 			failures = span{min(failures.from, r.from), max(failures.to, min(r.to, at))}
 		}

@@ -59,7 +59,7 @@ func (l *ledger) judgeCrashCounts(v *verdict, h *history, grants []*grant) {
 // owesReport is false for a success, which judgeRepeats covers. It is also false if the worker failed open and then
 // had an effect or timed out: it never learned of its grant, and may not release it.
 func (g *grant) owesReport() bool {
-	return g.run == nil || g.run.outcome != succeeded && !(g.run.unprotected && (g.run.effect || g.run.timedOut))
+	return g.run == nil || g.run.outcome != succeeded && !(g.run.unprotected && (g.run.mayHaveActed() || g.run.timedOut))
 }
 
 // crashedOut reports whether enough consecutive grants for a dead letter had expired without a report by the given time.
@@ -108,9 +108,9 @@ func (l *ledger) addTo(t *tally, g *grant) {
 		}
 	case g.due == claim.Never:
 		*t = tally{givenUp: true}
-	case r == nil, t.unknown == 0 && !r.effect, slices.Contains(r.history.retried, g.fence), g.inReplay():
+	case r == nil, t.unknown == 0 && !r.mayHaveActed(), slices.Contains(r.history.retried, g.fence), g.inReplay():
 		*t = tally{}
-	case r.outcome == failed && r.effect && !r.cancelled && r.to < l.stopped(r.process):
+	case r.outcome == failed && r.mayHaveActed() && !r.cancelled && r.to < l.stopped(r.process):
 		*t = tally{unknown: t.unknown + 1}
 	default:
 		*t = tally{unknown: t.unknown}

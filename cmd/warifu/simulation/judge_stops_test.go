@@ -74,7 +74,7 @@ func (l *ledger) mustHandOver(r *run, at time.Duration) bool {
 	h, p, from := r.history, r.process, r.source().queue
 	drain := span{l.drainStart(p), l.exit(p)}
 	// The delivery has gone on without such a run, so the worker may have no message left to park.
-	abandoned := r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace, r.from+cmp.Or(h.service.handlerTimeout, never)+cancelGrace)
+	abandoned := r.to >= min(drain.to, drain.from+drainTimeout+cancelGrace, r.lastCall()+cmp.Or(h.service.handlerTimeout, never)+cancelGrace)
 	switch {
 	case !l.graceful[p], drain.to > at, slices.ContainsFunc(l.pauses[p.host], drain.overlaps):
 		return false

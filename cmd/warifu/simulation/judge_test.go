@@ -43,6 +43,7 @@ const (
 	reported   rule = "a run was not reported correctly"
 	scheduled  rule = "an event ran outside its schedule"
 	noClutter  rule = "a needless record"
+	sharedFate rule = "a batch harmed an event needlessly"
 )
 
 type counts map[string]int
@@ -68,6 +69,7 @@ func (l *ledger) judge() verdict {
 		} else {
 			l.judgeRepeats(&v, h)
 			l.judgeProgress(&v, h)
+			l.judgeBatches(&v, h)
 		}
 		l.judgeEnd(&v, h)
 		l.judgeProtection(&v, h)

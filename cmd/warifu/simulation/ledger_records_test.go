@@ -23,6 +23,7 @@ type recordState struct {
 	hold    bool // an expired lease puts it in doubt
 
 	crashes        int        // of the grants before this one
+	failures       int        // that count, by the worker's report
 	reported       bool       // a save or an operator's retry has ended the attempt
 	grantedAt, due claim.Time // on the store's clock; due is when the next run may start
 }
@@ -42,6 +43,7 @@ func (l *ledger) stored(rec *claim.Record) {
 		next := recordState{
 			at: l.now(), fence: fence, state: rec.State, attempt: uuid.UUID(rec.AttemptID).String(), first: rec.Attempt == 1, hold: rec.Policy.Hold,
 			crashes: int(p.Crashes), reported: p.Reported == rec.Attempt, grantedAt: rec.GrantedAt, due: p.NotBefore,
+			failures: countedFailures(string(p.Note)),
 		}
 		if slices.ContainsFunc(h.records, func(s recordState) bool {
 			return s.fence == fence && s.state == next.state && s.reported == next.reported
@@ -60,6 +62,13 @@ func (l *ledger) stored(rec *claim.Record) {
 	})
 }
 
+// countedFailures reads the schedule in a record's note, which sdk/vectors/README.md defines.
+func countedFailures(note string) (failures int) {
+	var since, next int64
+	_, _ = fmt.Sscanf(note, "&retry=%d.%d.%d", &since, &next, &failures) // a note without a schedule has none
+	return failures
+}
+
 func describeProgress(p *claim.Progress, reported bool) string {
 	switch {
 	case reported && p.NotBefore == claim.Never:
@@ -74,7 +83,7 @@ func describeProgress(p *claim.Progress, reported bool) string {
 
 // grant is everything that the trace shows about one fencing token.
 type grant struct {
-	recordState // as first seen, but with the due time of its report
+	recordState // as first seen, but with the schedule of its report
 	run         *run
 	reportedAt  time.Duration // of its failure, or of an operator's retry
 	closedAt    time.Duration // by a release or a completion
@@ -91,7 +100,7 @@ func (h *history) grants() (all []*grant) {
 			i, all = len(all), append(all, &grant{s, h.runOf(&s), never, never})
 		}
 		if s.reported {
-			all[i].reportedAt, all[i].due = min(all[i].reportedAt, s.at), s.due
+			all[i].reportedAt, all[i].due, all[i].failures = min(all[i].reportedAt, s.at), s.due, s.failures
 		}
 		if s.state == claim.Released || s.state == claim.Completed {
 			all[i].closedAt = min(all[i].closedAt, s.at)

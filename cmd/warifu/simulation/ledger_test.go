@@ -27,6 +27,7 @@ type ledger struct {
 	histories   []*history
 	byName      map[string]*history
 	byKey       map[recordKey]*history
+	batches     []*batch
 	faults      []*faultSpan
 	believed    []span // a wrong clock outlasted the jump detection
 	wrongClocks []span
@@ -104,9 +105,10 @@ const (
 	interrupted outcome = "is interrupted"
 )
 
-// run is one call of the handler.
+// run is one call of the handler, or the calls of one attempt while its batch is split.
 type run struct {
 	span
+	inBatch
 	history     *history
 	process     *process
 	effect      bool

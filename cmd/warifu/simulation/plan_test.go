@@ -61,6 +61,9 @@ type service struct {
 	retryPeriod      time.Duration
 	recovers         bool // after an expired lease, workers look up whether the effect happened
 	looksUpSteps     bool // they do so for an open step
+
+	batchSize, concurrency int // 0 unless the workers have a batch handler
+	batchWait              time.Duration
 }
 
 func (s *service) retention() time.Duration { return 2 * s.window }
@@ -85,6 +88,7 @@ type event struct {
 	slowReader bool
 	style      callStyle // set if the entry is viaCaller
 	prompt     bool      // nothing may delay it
+	blame      blame     // set if its service has batches
 	trapped    atomic.Bool
 
 	steps      []*step // if set, they replace the work and the failure
@@ -138,9 +142,12 @@ func newPlan(seed uint64) *plan {
 	}
 	p.addDuplicatedBadMessages()
 	p.addAimedFaults(newRandom(^seed))
-	if r := newRandom(seed ^ 1<<63); seed%8 == 5 {
+	switch r := newRandom(seed ^ 1<<63); {
+	case seed%8 == 5:
 		p.keepOnlySteps(r)
-	} else {
+	case hasBatches(seed):
+		p.keepOnlyBatches(r)
+	default:
 		p.addSteps(r, stepEvents, stepFaults)
 	}
 	return p

@@ -62,6 +62,10 @@ func (p *process) consume(client *warifu.Client, log *slog.Logger) error {
 			return warifu.Completion{Body: []byte(e.name)}, err
 		}, p.claimOptions()...),
 	}
+	if s := p.service; s.batchSize > 0 {
+		cfg.Handler = consumer.ServiceBatch(client, p.handleBatch, p.claimOptions()...)
+		cfg.BatchSize, cfg.BatchWait, cfg.Concurrency = s.batchSize, s.batchWait, s.concurrency
+	}
 	if p.service.retryPeriod != retryPeriodDefault {
 		cfg.RetryPeriod = p.service.retryPeriod
 	}

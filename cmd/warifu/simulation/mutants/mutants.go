@@ -95,4 +95,10 @@ var mutants = []mutant{
 	{"unknown-step-withdrawn", "sdk/go/step_run.go", "case r.outcomeKnown(err):", "default:"},
 	{"held-step-unprotected", "sdk/go/step_run.go", "if s.held {\n\t\tif err := r.start(", "if s.held && !r.grant.Unprotected {\n\t\tif err := r.start("},
 	{"open-step-counts", "sdk/go/consumer/handler.go", "case failed && leftStepOpen(err):", "case false:"},
+
+	// Batches.
+	{"unreported-item-acked", "sdk/go/internal/bulk/seat.go", "err = ErrUnreported", "for i := range reports {\nreports[i].Set(*new(C), nil)\n}"},
+	{"unknown-batch-split", "sdk/go/internal/bulk/seat.go", " && h.Splits(err):", ":"},
+	{"failed-batch-not-split", "sdk/go/internal/bulk/seat.go", " && h.Splits(err):", " && false:"},
+	{"key-shares-batch", "sdk/go/consumer/job.go", "case j.place.turn == nil:", "case j.place.turn == nil, j.cfg.BatchSize > 1:"},
 }
