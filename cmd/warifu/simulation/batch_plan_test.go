@@ -9,8 +9,10 @@ import (
 // This file turns a plan into one whose queue workers have a batch handler.
 
 const (
+	// batchPeriod is shorter than faultPeriod, so that the quick test run can afford a batch seed.
+	batchPeriod = 40 * time.Minute
 	// Messages arrive in bursts, because the ordinary ones are too sparse to share a batch.
-	bursts       = 20
+	bursts       = 16
 	burstSizeMax = 16
 	burstSpan    = 60 * time.Millisecond
 )
@@ -40,17 +42,15 @@ func (p *plan) keepOnlyBatches(r random) {
 		s.batchSize, s.batchWait, s.concurrency = pick(r, 4, 8, 500), pick(r, 30*time.Millisecond, 100*time.Millisecond), pick(r, 2, 4, 16)
 		s.wait = 0 // a batch refuses to wait for another attempt
 	}
-	own := plan{random: r, events: p.events}
+	p.period = batchPeriod
+	p.faults = slices.DeleteFunc(p.faults, func(f plannedFault) bool { return f.at > p.period })
+	own := plan{random: r, services: p.services, events: p.events}
 	for range bursts {
 		own.addBurst(pick(r, queues...), max(pick(r, p.faults...).at-r.between(time.Millisecond, incidentSpan), prologue))
 	}
+	p.events = slices.DeleteFunc(own.events, func(e *event) bool { return e.service.entry != viaQueue || e.sentAt[0] > p.period })
 	for _, e := range p.events {
-		if e.service == p.queueService() && e.sentAt[0] > prologue && (e.failure == hangs || e.failures == alwaysFails) {
-			own.addEvent(e.service, pick(r, e.sentAt...)+r.upTo(burstSpan/10)) // a healthy neighbour
-		}
-	}
-	p.events = slices.DeleteFunc(own.events, func(e *event) bool { return e.service.entry != viaQueue })
-	for _, e := range p.events {
+		e.sentAt = slices.DeleteFunc(e.sentAt, func(at time.Duration) bool { return at > p.period })
 		e.blame = pick(r, failsItem, endsBatch, failsBatch, failsBatch)
 		if (e.failure == failsBeforeEffect || e.failure == failsAfterEffect) && e.failures != alwaysFails && r.chance(0.25) {
 			e.blame = omitsItem
@@ -61,6 +61,9 @@ func (p *plan) keepOnlyBatches(r random) {
 // addBurst adds events that arrive together, with some of their duplicates.
 func (p *plan) addBurst(s *service, at time.Duration) {
 	key := fmt.Sprint("burst", len(p.events))
+	if s == p.queueService() && p.chance(0.25) {
+		p.addBadMessage(at)
+	}
 	for range 2 + p.IntN(burstSizeMax-1) {
 		e := p.addEvent(s, at+p.upTo(burstSpan))
 		switch {
@@ -75,5 +78,14 @@ func (p *plan) addBurst(s *service, at time.Duration) {
 		if e.chance(0.15) {
 			e.resend(e.sentAt[0] + e.upTo(burstSpan))
 		}
+	}
+}
+
+// addBadMessage adds an event that hangs, or whose every run panics or kills the worker.
+func (p *plan) addBadMessage(at time.Duration) {
+	e := p.addEvent(p.queueService(), at+p.upTo(burstSpan))
+	e.failure, e.failures, e.cancelable = pick(p.random, hangs, hangs, panicsAfterEffect, killsAfterEffect), alwaysFails, p.chance(0.5)
+	if e.failure == hangs {
+		e.failures = pick(p.random, 1, 2)
 	}
 }

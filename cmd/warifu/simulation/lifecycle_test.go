@@ -90,7 +90,7 @@ func (sim *simulation) run() {
 		})
 	}
 	faults.Wait()
-	sleep(ctx, faultPeriod-sim.ledger.now())
+	sleep(ctx, sim.plan.period-sim.ledger.now())
 
 	var unread error
 	for range sim.plan.progressBound() / time.Minute {

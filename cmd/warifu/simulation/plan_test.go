@@ -40,6 +40,7 @@ type plan struct {
 	services []*service
 	events   []*event
 	faults   []plannedFault
+	period   time.Duration // in which the faults begin and the events are sent
 }
 
 // service is one Warifu consumer and the configuration of its workers.
@@ -113,7 +114,7 @@ type plannedFault struct {
 }
 
 func newPlan(seed uint64) *plan {
-	p := &plan{random: newRandom(seed)}
+	p := &plan{random: newRandom(seed), period: faultPeriod}
 	p.servers, p.https = pick(p.random, 1, 1, 1, 2, 2, 3), p.chance(0.5)
 	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware), viaCaller} {
 		p.services = append(p.services, newService(p.random, fmt.Sprintf("%s%d", e, i), e))
