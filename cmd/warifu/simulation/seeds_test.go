@@ -9,7 +9,7 @@ var fixedSeeds = []uint64{430, 434, 448, 5}
 const recoverySeed = 2
 
 // batchSeed selects queue workers with a batch handler.
-const batchSeed = 3
+const batchSeed = 35
 
 // A change to the plan changes what each seed selects. Together the seeds must still have every kind of
 // fault, all four ways for an event to reach its handler, both stores, and both HTTP and HTTPS.

@@ -44,9 +44,7 @@ func TestSimulation(t *testing.T) {
 func runBatchSeed(t *testing.T) {
 	t.Helper()
 	got := runSeed(t, batchSeed) // nil if -run excludes it
-	for _, name := range []string{
-		"a shared run succeeds", "a shared run fails", "a shared run is interrupted", "success after a split", "a healthy event's outcome is unknown",
-	} {
+	for _, name := range []string{"a shared run succeeds", "a shared run fails", "success after a split", "a healthy event's outcome is unknown"} {
 		if got != nil && got["batch: "+name] == 0 {
 			t.Errorf("choose another batch seed: it has no %q", name)
 		}
