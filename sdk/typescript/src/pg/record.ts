@@ -2,7 +2,8 @@
 
 import type { Completion, Duplicate, InDoubt, Mismatch, Omission, Outcome, Stored, WarifuEvent } from "../api/event.js";
 import { utf8 } from "../encoding/text.js";
-import { digestsMatch, decodeMap, encodeMap } from "./columns.js";
+import { digestsMatch, decodeMap, encodeMap, hexOf } from "./columns.js";
+import { bytesArray, textArray } from "./parameters.js";
 
 /** The outcomes, indexed by the number stored in the row, as in the Go SDK. 0 is a record without an outcome. */
 const outcomes: readonly (Outcome | undefined)[] = [undefined, "SUCCEEDED", "REJECTED"];
@@ -35,6 +36,10 @@ export function replay(row: unknown, event: WarifuEvent): Duplicate | Mismatch |
     metadata: metadataOf(read("metadata")),
     completedAt: dateOf(read("recorded_ms")),
   };
+  return duplicateOf(stored);
+}
+
+export function duplicateOf(stored: Stored): Duplicate {
   return { decision: "DUPLICATE", accepted: true, local: false, expiresAt: undefined, ownAttempt: false, stored };
 }
 
@@ -99,14 +104,28 @@ export function storedOf(c: Completion, maxBody: number, completedAt: Date): Sto
   };
 }
 
+/** Whether a record that was inserted as succeeded already has this completion. */
+export function isBareSuccess({ outcome, omitted, body, contentType, metadata }: Stored): boolean {
+  if (outcome !== "SUCCEEDED" || omitted !== "NONE") return false;
+  return body.length === 0 && contentType === "" && Object.keys(metadata).length === 0;
+}
+
+type CompletionValues = [outcome: string, omitted: string, contentType: string, metadata: string, bodyHex: string | null];
+
 /** Returns a completion as SQL parameters, in the order of the UPDATE that stores it. The caller prepends the row's key. */
-export function completionValues(s: Stored): unknown[] {
-  const metadata = Object.entries(s.metadata);
-  return [
-    String(outcomes.indexOf(s.outcome)),
-    String(omissions.indexOf(s.omitted)),
-    s.contentType,
-    metadata.length > 0 ? encodeMap(metadata) : "",
-    s.body.length > 0 ? s.body : null,
-  ];
+export function completionValues(s: Stored): CompletionValues {
+  const [outcome, omitted] = [outcomes.indexOf(s.outcome), omissions.indexOf(s.omitted)];
+  return [String(outcome), String(omitted), s.contentType, encodeMetadata(s.metadata), s.body.length > 0 ? hexOf(s.body) : null];
+}
+
+/** Like `completionValues`, with an array for each parameter. */
+export function completionColumns(all: readonly Stored[]): string[] {
+  const rows = all.map(completionValues);
+  const texts = ([0, 1, 2, 3] as const).map((column) => textArray(rows.map((row) => row[column])));
+  return [...texts, bytesArray(rows.map((row) => row[4]))];
+}
+
+function encodeMetadata(metadata: Stored["metadata"]): string {
+  const entries = Object.entries(metadata);
+  return entries.length > 0 ? encodeMap(entries) : "";
 }
