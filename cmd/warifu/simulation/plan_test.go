@@ -40,6 +40,7 @@ type plan struct {
 	services []*service
 	events   []*event
 	faults   []plannedFault
+	period   time.Duration // in which the faults begin and the events are sent
 }
 
 // service is one Warifu consumer and the configuration of its workers.
@@ -61,6 +62,9 @@ type service struct {
 	retryPeriod      time.Duration
 	recovers         bool // after an expired lease, workers look up whether the effect happened
 	looksUpSteps     bool // they do so for an open step
+
+	batchSize, concurrency int // 0 unless the workers have a batch handler
+	batchWait              time.Duration
 }
 
 func (s *service) retention() time.Duration { return 2 * s.window }
@@ -85,6 +89,7 @@ type event struct {
 	slowReader bool
 	style      callStyle // set if the entry is viaCaller
 	prompt     bool      // nothing may delay it
+	blame      blame     // set if its service has batches
 	trapped    atomic.Bool
 
 	steps      []*step // if set, they replace the work and the failure
@@ -109,7 +114,7 @@ type plannedFault struct {
 }
 
 func newPlan(seed uint64) *plan {
-	p := &plan{random: newRandom(seed)}
+	p := &plan{random: newRandom(seed), period: faultPeriod}
 	p.servers, p.https = pick(p.random, 1, 1, 1, 2, 2, 3), p.chance(0.5)
 	for i, e := range []entry{viaQueue, viaProxy, pick(p.random, viaQueue, viaMiddleware), viaCaller} {
 		p.services = append(p.services, newService(p.random, fmt.Sprintf("%s%d", e, i), e))
@@ -138,9 +143,12 @@ func newPlan(seed uint64) *plan {
 	}
 	p.addDuplicatedBadMessages()
 	p.addAimedFaults(newRandom(^seed))
-	if r := newRandom(seed ^ 1<<63); seed%8 == 5 {
+	switch r := newRandom(seed ^ 1<<63); {
+	case seed%8 == 5:
 		p.keepOnlySteps(r)
-	} else {
+	case hasBatches(seed):
+		p.keepOnlyBatches(r)
+	default:
 		p.addSteps(r, stepEvents, stepFaults)
 	}
 	return p
