@@ -1,7 +1,6 @@
 package inbox
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -40,13 +39,12 @@ const (
 // insert adds the records that do not exist, and passes their keys to the callback. They have no outcome, unless presume is
 // set and the database can forbid a commit. PostgreSQL also gets this process's time, as a check on the database's clock.
 func (a *applyCall) insert(ctx context.Context, entries []*entry, presume bool, inserted func(key []byte)) error {
-	sorted := slices.SortedFunc(slices.Values(entries), func(a, b *entry) int { return bytes.Compare(a.key, b.key) })
-	n := len(sorted)
-	keys, consumers, ids, digests := make([]byte, 0, n*sha256.Size), make([]string, n), make([]string, n), make([]string, n)
-	for i, e := range sorted {
-		keys, consumers[i], ids[i], digests[i] = append(keys, e.key...), e.event.Consumer, e.event.ID, e.digests
+	n := len(entries)
+	consumers, ids, digests := make([]string, n), make([]string, n), make([]string, n)
+	for i, e := range entries {
+		consumers[i], ids[i], digests[i] = e.event.Consumer, e.event.ID, e.digests
 	}
-	args := []any{keys, a.in.tenant, a.in.cfg.Retention.Microseconds()}
+	args := []any{tables.Blobs(a.tx.Dialect(), keysOf(entries)), a.in.tenant, a.in.cfg.Retention.Microseconds()}
 	if a.tx.Dialect() == sqltx.DialectPostgres { // SQLite runs in this process, so it has no separate clock to check
 		args = append(args, time.Now().Add(-clockTolerance), presume)
 	}
@@ -69,7 +67,7 @@ func (a *applyCall) insert(ctx context.Context, entries []*entry, presume bool, 
 // get fills in the records that exist.
 func (a *applyCall) get(ctx context.Context, entries []*entry, records map[string]*record) error {
 	var found [][]byte
-	err := tables.Each(ctx, a.tx, a.statements.get, []any{tables.InboxKeys(a.tx.Dialect(), keysOf(entries))}, func(row sqltx.Row) error {
+	err := tables.Each(ctx, a.tx, a.statements.get, []any{tables.Blobs(a.tx.Dialect(), keysOf(entries))}, func(row sqltx.Row) error {
 		var r record
 		var key []byte
 		var outcome, omitted int64
@@ -172,18 +170,23 @@ func (a *applyCall) completeStatement(entries []*entry) (statement string, args 
 			entries[0].key, int64(s.Outcome), int64(s.Omitted), s.ContentType, encodeMetadata(s.Metadata), s.Body, int64(a.presumed),
 		}
 	}
-	bodies, columns := []byte{}, make([][]string, 6)
-	for _, e := range entries {
+	dialect, start := a.tx.Dialect(), 1
+	bodies, columns := make([][]byte, len(entries)), make([][]string, 6)
+	for n, e := range entries {
 		s := &e.out.Stored
 		for i, value := range [...]string{
 			strconv.Itoa(int(s.Outcome)), strconv.Itoa(int(s.Omitted)), s.ContentType, encodeMetadata(s.Metadata),
-			strconv.Itoa(len(bodies) + 1), strconv.Itoa(len(s.Body)),
+			strconv.Itoa(start), strconv.Itoa(len(s.Body)),
 		} {
 			columns[i] = append(columns[i], value)
 		}
-		bodies = append(bodies, s.Body...)
+		bodies[n], start = s.Body, start+len(s.Body)
 	}
-	return a.statements.completeMany, append([]any{bytes.Join(keysOf(entries), nil), bodies, int64(a.presumed)}, tables.Rows(a.tx.Dialect(), columns...)...)
+	if dialect == sqltx.DialectPostgres { // its bodies are an array
+		columns = columns[:4]
+	}
+	args = []any{tables.Blobs(dialect, keysOf(entries)), tables.Blobs(dialect, bodies), int64(a.presumed)}
+	return a.statements.completeMany, append(args, tables.Rows(dialect, columns...)...)
 }
 
 func encodeMetadata(metadata map[string]string) string {

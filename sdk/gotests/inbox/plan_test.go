@@ -29,8 +29,8 @@ SELECT sha256(n::TEXT::BYTEA), '', 'c', n::TEXT, '{}', 1, 0, '', '', now(), now(
 	exec("ANALYZE warifu_inbox")
 	const key, keys = `'\x00'`, "'{a,b}'"
 	for name, args := range map[string]string{
-		"insert": key + ", '', 1, now(), true, '{c}', '{e}', '{d}'", "get": keys, "complete": key + ", 1, 0, '', '', NULL, 0",
-		"complete_many": key + ", '', 1, '{1,1}', '{0,0}', '{a,b}', '{a,b}', '{1,1}', '{0,0}'",
+		"insert": keys + ", '', 1, now(), true, '{c}', '{e}', '{d}'", "get": keys, "complete": key + ", 1, 0, '', '', NULL, 0",
+		"complete_many": keys + ", '{a,b}', 1, '{1,1}', '{0,0}', '{a,b}', '{a,b}'",
 		"sweep_scan":    "3600000000, 500", "sweep": "3600000000, " + keys, "lock.postgres": keys,
 	} {
 		exec("DEALLOCATE ALL")

@@ -29,6 +29,7 @@ var allowedFunctions = map[string]string{
 	"count":           "INT8 on both",
 	"min":             "standard",
 	"max":             "standard",
+	"version":         "starts with the product's name on both; only to tell them apart",
 	"sum":             "returns DECIMAL for INT8 on both: cast it",
 	"extract":         "DOUBLE PRECISION on one, NUMERIC on the other: cast it",
 	"current_setting": "for the checks at the start; an unknown name is an error on both",

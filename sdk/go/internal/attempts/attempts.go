@@ -3,11 +3,9 @@
 package attempts
 
 import (
-	"bytes"
 	"context"
 	"embed"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -71,7 +69,7 @@ func (r Rows[T]) Delete(ctx context.Context) error {
 				return false, err
 			}
 		}
-		_, err := tx.Exec(ctx, r.statement("delete", tx), tables.InboxKeys(tx.Dialect(), keys))
+		_, err := tx.Exec(ctx, r.statement("delete", tx), tables.Blobs(tx.Dialect(), keys))
 		return true, err
 	})
 }
@@ -84,36 +82,31 @@ func (r Rows[T]) update(ctx context.Context, change func(event int, s *state, no
 		if err != nil {
 			return false, err
 		}
-		var changed []byte
+		var changed [][]byte
 		var crashes, texts []string
 		for i, key := range keys {
 			if s := states[string(key)]; change(i, &s, time.Now().UnixMilli()) {
-				changed, crashes, texts = append(changed, key...), append(crashes, strconv.FormatInt(s.crashes, 10)), append(texts, s.encode())
+				changed, crashes, texts = append(changed, key), append(crashes, strconv.FormatInt(s.crashes, 10)), append(texts, s.encode())
 			}
 		}
 		if changed == nil {
 			return false, nil
 		}
-		_, err = tx.Exec(ctx, r.statement("put", tx), append([]any{changed}, tables.Rows(tx.Dialect(), crashes, texts)...)...)
+		_, err = tx.Exec(ctx, r.statement("put", tx), append([]any{tables.Blobs(tx.Dialect(), changed)}, tables.Rows(tx.Dialect(), crashes, texts)...)...)
 		return true, err
 	})
 }
 
 // lock creates the rows that are missing, and returns all by their keys.
 func (r Rows[T]) lock(ctx context.Context, tx sqltx.Tx, keys [][]byte) (map[string]state, error) {
-	order := make([]int, len(keys))
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortFunc(order, func(a, b int) int { return bytes.Compare(keys[a], keys[b]) })
-	var sorted []byte
 	var consumers, ids []string
-	for _, i := range order {
+	for _, e := range r.Events {
 		// The inbox has not validated the event ID yet, so it may not be valid text.
-		id := strings.ToValidUTF8(strings.ReplaceAll(r.Events[i].EventID, "\x00", "\uFFFD"), "\uFFFD")
-		sorted, consumers, ids = append(sorted, keys[i]...), append(consumers, r.Events[i].Consumer+suffix), append(ids, id)
+		id := strings.ToValidUTF8(strings.ReplaceAll(e.EventID, "\x00", "\uFFFD"), "\uFFFD")
+		consumers, ids = append(consumers, e.Consumer+suffix), append(ids, id)
 	}
-	args := append([]any{sorted, r.Inbox.Tenant(), r.Inbox.Config().Retention.Microseconds()}, tables.Rows(tx.Dialect(), consumers, ids)...)
+	args := []any{tables.Blobs(tx.Dialect(), keys), r.Inbox.Tenant(), r.Inbox.Config().Retention.Microseconds()}
+	args = append(args, tables.Rows(tx.Dialect(), consumers, ids)...)
 	states := make(map[string]state, len(keys))
 	return states, tables.Each(ctx, tx, r.statement("lock", tx), args, func(row sqltx.Row) error {
 		var key []byte

@@ -1,11 +1,8 @@
 package tables
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
-
-	"github.com/warifu/warifu/sdk/go/sqltx"
 )
 
 // InboxKey returns the primary key of an inbox row. The parts are length-prefixed, so
@@ -18,13 +15,4 @@ func InboxKey(tenant, consumer, id string) []byte {
 	}
 	sum := sha256.Sum256(joined)
 	return sum[:]
-}
-
-// InboxKeys returns the parameter of a statement that selects rows by their keys. PostgreSQL gets an
-// array, and SQLite the keys in one blob.
-func InboxKeys(dialect sqltx.Dialect, keys [][]byte) any {
-	if dialect == sqltx.DialectSQLite {
-		return bytes.Join(keys, nil)
-	}
-	return Array(keys)
 }

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -29,31 +30,37 @@ func Rows(dialect sqltx.Dialect, columns ...[]string) []any {
 	return params
 }
 
+// Blobs returns the parameter for a list of byte strings. PostgreSQL gets an array. JSON cannot hold bytes, so SQLite gets
+// them in one blob, which the statement cuts up.
+func Blobs(dialect sqltx.Dialect, values [][]byte) any {
+	if dialect == sqltx.DialectSQLite {
+		return bytes.Join(values, nil)
+	}
+	return Array(values)
+}
+
 var arrayEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // Array returns an array parameter in text form. Not every driver accepts a slice.
 func Array[K Key](keys []K) string {
-	var b strings.Builder
 	size := 0
 	for _, key := range keys {
-		size += len(key) + 8 // with room for a few escapes
+		size += 2*len(key) + 8
 	}
-	b.Grow(size)
-	b.WriteByte('{')
+	text := append(make([]byte, 0, size), '{')
 	for i, key := range keys {
 		if i > 0 {
-			b.WriteByte(',')
+			text = append(text, ',')
 		}
-		b.WriteByte('"')
+		text = append(text, '"')
 		if raw, ok := any(key).([]byte); ok {
-			b.WriteString(`\\x` + hex.EncodeToString(raw))
+			text = hex.AppendEncode(append(text, `\\x`...), raw)
 		} else {
-			_, _ = arrayEscapes.WriteString(&b, string(key)) // a Builder never fails
+			text = append(text, arrayEscapes.Replace(string(key))...)
 		}
-		b.WriteByte('"')
+		text = append(text, '"')
 	}
-	b.WriteByte('}')
-	return b.String()
+	return string(append(text, '}'))
 }
 
 // Each runs a query, and calls scan for each row.

@@ -1,4 +1,5 @@
--- As complete.sql, for several records whose outcome is still ?3. ?2 holds the bodies.
+-- As complete.sql, for several records whose outcome is still ?3. ?2 holds the bodies, and each row of ?4 ends
+-- with the start and the length of its own.
 UPDATE warifu_inbox SET
   outcome = json_extract(c.value, '$[0]'), omitted = json_extract(c.value, '$[1]'),
   content_type = json_extract(c.value, '$[2]'), metadata = json_extract(c.value, '$[3]'),

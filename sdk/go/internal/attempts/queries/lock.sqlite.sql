@@ -1,4 +1,4 @@
--- As on PostgreSQL, with times in milliseconds.
+-- As on PostgreSQL, with times in milliseconds. ?1 holds the keys, 32 bytes each.
 INSERT INTO warifu_inbox AS i (
   key_hash, tenant, consumer, event_id, digests,
   outcome, omitted, content_type, metadata, recorded_at, expires_at)
