@@ -29,14 +29,15 @@ var errCrashed = errors.New("attempts at this event keep ending without an outco
 // attempt links one Handler.Handle call to its job. If Handle is called directly, outside a
 // consumer, it uses a zero attempt.
 type attempt struct {
-	job        *job
-	invocation *invocation // set instead of job when a Batch makes the call
-	message    Message     // a copy, because an abandoned handler may still read it
-	result     Attempt
-	startedAt  time.Time // when it had its slot
-	ranBefore  bool      // the handler has run earlier in this delivery
-	claim      delivery.Effect
-	member     *bulk.Member[task] // nil unless the attempt is one of a batch
+	job         *job
+	invocation  *invocation // set instead of job when a Batch makes the call
+	message     Message     // a copy, because an abandoned handler may still read it
+	result      Attempt
+	startedAt   time.Time // when it had its slot
+	ranBefore   bool      // the handler has run earlier in this delivery
+	afterOutage bool      // its latest failure was an Unavailable error
+	claim       delivery.Effect
+	member      *bulk.Member[task] // nil unless the attempt is one of a batch
 
 	// mu lets a wrapping handler call Handle from other goroutines, and even after it has returned.
 	mu    sync.Mutex
@@ -66,7 +67,7 @@ func attemptOf(m *Message) *attempt {
 func (j *job) claim(ctx context.Context, effect delivery.Effect, in *delivery.Input) {
 	startTick := j.beginTrail()
 	in.Kind = delivery.Interrupted
-	a := &attempt{job: j, message: j.Message, claim: effect, ranBefore: j.state.Ran}
+	a := &attempt{job: j, message: j.Message, claim: effect, ranBefore: j.state.Ran, afterOutage: isUnavailable(j.handlerErr)}
 	a.message.attempt = a
 	e := j.event()
 	if !a.perform(ctx, &e) {

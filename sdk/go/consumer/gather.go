@@ -78,6 +78,7 @@ type gathering struct {
 
 	// These are valid once started is closed.
 	members []bulk.Member[task]
+	entered bool   // it has a slot; otherwise its jobs give up
 	release func() // frees the slot and the isolation locks
 }
 
@@ -105,7 +106,7 @@ func (a *attempt) handleInBatch(ctx context.Context, e *warifu.Event) (called bo
 			b.release()
 		}
 	}()
-	if isClosed(j.aborted) || isClosed(j.Revoked) {
+	if !b.entered || isClosed(j.Revoked) {
 		return false
 	}
 	a.result = j.cfg.Handler.Handle(ctx, *e, &a.message)
@@ -114,6 +115,10 @@ func (a *attempt) handleInBatch(ctx context.Context, e *warifu.Event) (called bo
 
 func (j *job) joinBatch() (b *gathering, position int) {
 	g, dueAt := &j.batches, j.dueAt.Add(j.cfg.BatchWait)
+	if j.gathered { // or a duplicate that polls would cut every batch short
+		dueAt = time.Now().Add(j.cfg.BatchWait)
+	}
+	j.gathered = true
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if b = g.open; b == nil {
@@ -145,7 +150,8 @@ func (j *job) leaveOpenBatch(b *gathering, position int) bool {
 // serveBatch starts the batch once it is ready and has a slot, and runs its tasks. It goes on filling until then.
 func (l *loop) serveBatch(b *gathering) {
 	l.awaitFill(b)
-	group := l.startBatch(b, l.enterSlot())
+	b.release, b.entered = l.enterSlot()
+	group := l.startBatch(b)
 	for tasks := group.Next(); tasks != nil; tasks = group.Next() {
 		slices.SortFunc(tasks, byArrival)
 		for len(tasks) > 0 { // a wrapping handler may choose among several
@@ -185,33 +191,39 @@ func (l *loop) untilReady(b *gathering) time.Duration {
 	return time.Until(b.dueAt)
 }
 
-// enterSlot takes a handler slot and the isolation locks. A stop does not interrupt it, but the end of the drain does.
-func (l *loop) enterSlot() (release func()) {
+// enterSlot takes a handler slot and the isolation locks. After a stop, it returns false unless they are free at once.
+// A batch that started later would not have the whole drain, and its cancellation would leave all its outcomes unknown.
+func (l *loop) enterSlot() (release func(), entered bool) {
 	select {
 	case l.handlers <- struct{}{}:
-	case <-l.aborted:
-		return func() {}
+	default:
+		select {
+		case l.handlers <- struct{}{}:
+		case <-l.stopping.Done():
+			return func() {}, false
+		}
 	}
-	leaveLastTry := l.lastTry.enter(l.batches.work)
-	leaveIsolation := l.isolation.enter(l.batches.work)
-	return func() {
+	leaveLastTry := l.lastTry.enter(l.stopping)
+	leaveIsolation := l.isolation.enter(l.stopping)
+	release = func() {
 		leaveIsolation()
 		leaveLastTry()
 		<-l.handlers
 	}
+	return release, l.stopping.Err() == nil || !l.isolation.isWanted() && !l.lastTry.isWanted()
 }
 
-func (l *loop) startBatch(b *gathering, release func()) *bulk.Group[task] {
+func (l *loop) startBatch(b *gathering) *bulk.Group[task] {
 	l.batches.mu.Lock()
 	defer l.batches.mu.Unlock()
 	if l.batches.open == b {
 		l.batches.open = nil
 	}
 	group, members := bulk.NewGroup[task](len(b.jobs))
-	b.members, b.release = members, release
+	b.members = members
 	for i, j := range b.jobs {
 		if j == nil && members[i].Leave() {
-			release()
+			b.release()
 		}
 	}
 	close(b.started)

@@ -87,6 +87,13 @@ func (l *isolationLock) enterAlone(ctx context.Context, limit time.Duration) (le
 	}
 }
 
+// isWanted reports whether an attempt runs alone, or waits to.
+func (l *isolationLock) isWanted() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.wanted > 0
+}
+
 func (l *isolationLock) want(delta int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -31,9 +31,10 @@ type job struct {
 	reopenGate func()
 	readTurn   *readTurn // nil unless the first read is recorded, and is still to come
 
-	arrival int64    // orders the messages of a batch
-	alone   bool     // its batch has failed, so it runs by itself
-	ahead   *Attempt // the result of a batch that has taken the message along, until its own attempt
+	arrival  int64    // orders the messages of a batch
+	gathered bool     // it has joined a batch before
+	alone    bool     // its batch has failed, so it runs by itself
+	ahead    *Attempt // the result of a batch that has taken the message along, until its own attempt
 
 	trail     outage.Trail
 	readyTick int64 // when the message became ready to run; 0 after its first attempt

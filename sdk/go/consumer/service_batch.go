@@ -2,6 +2,8 @@ package consumer
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/internal/bulk"
@@ -24,6 +26,7 @@ func ServiceBatch(client *warifu.Client, fn func(ctx context.Context, items []It
 		items := make([]Item, len(granted))
 		for i, g := range granted {
 			items[i] = Item{clientHooks.NewItem(i, g.event, g.grant, &reports[i]), g.message}
+			g.started()
 		}
 		return fn(ctx, items)
 	}
@@ -47,8 +50,14 @@ func (h *serviceHandler) batching() batching {
 	return serviceBatches
 }
 
+var errTriedBefore = errors.New("it has had an earlier attempt, so it runs alone")
+
 // runInBatch returns what the batch handler says about one message.
 func (h *serviceHandler) runInBatch(ctx context.Context, a *attempt, g grantedMessage) (warifu.Completion, error) {
+	// The delivery may not know of that attempt, as after an operator's retry. The event may have failed a whole call.
+	if a.member != nil && g.grant.Attempt > 1 && !a.afterOutage {
+		return warifu.Completion{}, warifu.Retryable(bulk.NotRunError{Cause: errTriedBefore})
+	}
 	t := task{handler: h, seat: bulk.NewSeat[grantedMessage, warifu.Completion](ctx, g)}
 	if !a.submit(ctx, t) {
 		h.runBatch(ctx, []task{t})
@@ -56,15 +65,23 @@ func (h *serviceHandler) runInBatch(ctx context.Context, a *attempt, g grantedMe
 	return t.seat.Await()
 }
 
+// restartInterval is how often a split restarts the timeouts of the seats that wait for a later call. Doing so at
+// every call would take quadratic time.
+const restartInterval = 100 * time.Millisecond
+
 func (h *serviceHandler) runBatch(ctx context.Context, tasks []task) {
 	seats := make([]*serviceSeat, len(tasks))
 	for i := range tasks {
 		seats[i] = tasks[i].seat
 	}
 	run := *h.batch
+	var restartedAt time.Time
 	run.Call = func(ctx context.Context, granted []grantedMessage, reports []bulk.Report[warifu.Completion]) error {
-		for _, s := range seats { // also those that wait for a later part, or a long split would time them out
-			s.Value.started()
+		if time.Since(restartedAt) >= restartInterval {
+			restartedAt = time.Now()
+			for _, s := range seats {
+				s.Value.started()
+			}
 		}
 		return h.batch.Call(ctx, granted, reports)
 	}

@@ -11,6 +11,7 @@ import (
 
 	warifu "github.com/warifu/warifu/sdk/go"
 	"github.com/warifu/warifu/sdk/go/consumer"
+	"github.com/warifu/warifu/sdk/go/warifutest"
 )
 
 // batchTest is a loopTest with a batch handler, whose call has the effect of all items or of none.
@@ -441,6 +442,40 @@ func TestStopDrainsTheOpenBatch(t *testing.T) {
 		}
 		r.wantDeliveredAckedReleased(5, 5, 0)
 		r.wantRunSizes(5)
+	})
+}
+
+func TestStopStartsNoBatchThatHasToWaitForASlot(t *testing.T) {
+	runServiceBatchTest(t, func(r *batchTest) {
+		r.call = func(context.Context, []consumer.Item) ([]string, error) {
+			time.Sleep(20 * time.Second)
+			return nil, nil
+		}
+		r.start()
+		for _, id := range []string{"a", "b", "c"} {
+			r.send(id)
+			elapse(time.Second)
+		}
+		if err := r.stop(); err != nil {
+			r.Fatal(err)
+		}
+		r.wantRunSizes(1, 1)
+		r.wantDeliveredAckedReleased(3, 2, 1)
+	})
+}
+
+func TestRetriedEventInDoubtPutsNoNewNeighbourInDoubt(t *testing.T) {
+	runServiceBatchTest(t, func(r *batchTest) {
+		r.server.Consumer("orders", warifutest.Policy{Hold: true})
+		r.failBatchesWith("poison", errHandler)
+		r.broker.parksElsewhere = true
+		r.simulateCrashes(1, "poison")
+		r.server.ResolveRetry("orders", "poison")
+		r.send("a", "poison", "b")
+		r.start()
+		elapse(time.Second)
+		r.wantCommitted("a", "b")
+		r.wantRunSizes(2, 1)
 	})
 }
 

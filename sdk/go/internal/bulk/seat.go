@@ -115,6 +115,8 @@ func (s *Seat[V, C]) end(err error) (again bool) {
 	case s.state == settled:
 	case err != nil:
 		s.settle(*new(C), err)
+	case s.lease.Err() != nil:
+		s.withdraw()
 	default:
 		s.state = waiting
 	}

@@ -172,6 +172,10 @@ class AttemptRunner implements Supervisor {
     return this.job.window.laneOf(this.job);
   }
 
+  get refusesRetries(): boolean {
+    return this.#batch !== undefined && !isUnavailable(this.job.handlerError);
+  }
+
   share(runner: BatchRunner, call: HandlerCall): Promise<Attempt> | undefined {
     const { job } = this;
     const { loop } = job;
@@ -231,7 +235,7 @@ class AttemptRunner implements Supervisor {
     }
   }
 
-  /** Returns the function that leaves the batch, or undefined if the message is taken back first. */
+  /** Returns the function that leaves the batch, or undefined if the job must give up first. */
   async #enterBatch(): Promise<(() => void) | undefined> {
     const { job } = this;
     const batch = await job.loop.gatherer.join(job, countFollowers(job));

@@ -17,7 +17,6 @@ const fillMinMs = 2;
 interface Worker {
   readonly settings: Settings;
   readonly stop: AbortController;
-  readonly abort: AbortController;
   readonly handlers: Semaphore;
   readonly isolation: IsolationLock;
   readonly lastTry: IsolationLock;
@@ -26,6 +25,7 @@ interface Worker {
 interface Member {
   readonly dueAt: number;
   readonly delivery: Delivery;
+  gathered: boolean;
 }
 
 class Gathering {
@@ -34,7 +34,7 @@ class Gathering {
   followers = 0;
   /** Aborts when the batch should wait only for its slot. */
   readonly ready = new AbortController();
-  /** Aborts once `rounds` is set. */
+  /** Aborts once `rounds` is set, or a stop has ruled the batch out. */
   readonly started = new AbortController();
   rounds: BatchRounds | undefined;
   #readyAt = Infinity;
@@ -61,12 +61,14 @@ export class Gatherer {
 
   constructor(private readonly worker: Worker) {}
 
-  /** Waits for the batch to start, which the member must then leave. Returns undefined if the message is taken back first. */
+  /** Waits for the batch to start, which the member must then leave. Returns undefined if it must give up first. */
   async join(member: Member, followers: number): Promise<BatchRounds | undefined> {
     const { batchSize, batchWaitMs } = this.worker.settings;
     const batch = (this.#open ??= this.#begin());
     batch.members.add(member);
-    batch.readyBy(member.dueAt + batchWaitMs);
+    // A later attempt waits anew, or a duplicate that polls would cut every batch short.
+    batch.readyBy((member.gathered ? performance.now() : member.dueAt) + batchWaitMs);
+    member.gathered = true;
     this.#addFollowers(batch, followers);
     if (batch.members.size === batchSize) {
       this.#open = undefined;
@@ -93,18 +95,22 @@ export class Gatherer {
     return batch;
   }
 
-  /** The batch goes on filling until it has its slot. A stop starts it, and only the end of the drain ends its waits. */
+  /**
+   * The batch goes on filling until it has its slot. After a stop, it runs only if the slot and the locks are free at once. A
+   * batch that started later would not have the whole drain, and its cancellation would leave all its outcomes unknown.
+   */
   async #serve(batch: Gathering): Promise<void> {
-    const { settings, stop, abort, handlers, isolation, lastTry } = this.worker;
+    const { settings, stop, handlers, isolation, lastTry } = this.worker;
     await sleepUnless(Infinity, [batch.ready.signal, stop.signal]);
     batch.setReady();
-    const hasSlot = await handlers.acquire([abort.signal]);
-    const leave = await lastTry.enter(abort.signal);
-    const unlock = await isolation.enter(abort.signal);
+    const hasSlot = await handlers.acquire(handlers.exhausted ? [stop.signal] : []);
+    const leave = await lastTry.enter(stop.signal);
+    const unlock = await isolation.enter(stop.signal);
     if (this.#open === batch) this.#open = undefined;
-    batch.rounds = new BatchRounds(batch.members.size, settings);
+    const mayRun = hasSlot && !(stop.signal.aborted && (isolation.wanted || lastTry.wanted));
+    if (mayRun) batch.rounds = new BatchRounds(batch.members.size, settings);
     batch.started.abort(null);
-    await batch.rounds.run();
+    await batch.rounds?.run();
     unlock();
     leave();
     if (hasSlot) handlers.release();

@@ -21,6 +21,11 @@ export class IsolationLock {
   #wanted = 0;
   #reopened = new AbortController();
 
+  /** Whether an attempt runs alone, or waits to. */
+  get wanted(): boolean {
+    return this.#wanted > 0;
+  }
+
   /** Waits until no attempt wants to run alone, or the signal aborts. Returns the function that unlocks. */
   async enter(signal: AbortSignal): Promise<() => void> {
     while (this.#wanted > 0 && !signal.aborted) await sleepUnless(Infinity, [this.#reopened.signal, signal]);

@@ -62,6 +62,8 @@ export class Job {
   /** True while the loop waits for a configured function. */
   reading = false;
   paused = false;
+  /** True once it has joined a batch. */
+  gathered = false;
   /** Orders the messages of a batch. */
   readonly arrival: number;
   /** Its batch has failed as a whole, or it has failed ahead of its turn, so it shares no further batch. */

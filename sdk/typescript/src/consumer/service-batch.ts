@@ -1,9 +1,10 @@
 /** The message handler for bulk calls to another service. Each message has its own call of `do`, as in `client.doBatch`. */
 
-import type { GrantedItem, ItemReporter } from "../api/batch.js";
+import { BatchError, type GrantedItem, type ItemReporter } from "../api/batch.js";
 import type { ClaimOptions } from "../api/call.js";
 import { Barrier } from "../batch-call/barrier.js";
 import { isNotRun, type SeatHandler } from "../batch-call/seats.js";
+import { retryable } from "../do/handler-error.js";
 import { inRenewalGroup } from "../do/renewal-group.js";
 import { ConfigError, type Message } from "./broker.js";
 import { type Effect, type MessageHandler, type MessageRecovery, serviceOf, type withService } from "./handler.js";
@@ -51,6 +52,9 @@ export function withServiceBatch(
       const attempts = calls.map((call) => barrier.join(async (take) => {
         const seat = { withdrawn: false };
         const effect: Effect = ({ event, message }, grant, signal, started, ended) => {
+          // The delivery may not know of an earlier attempt, as after an operator's retry. The event may have failed a whole call.
+          seat.withdrawn = "attempt" in grant && grant.attempt > 1 && supervisorOf(call).refusesRetries === true;
+          if (seat.withdrawn) throw retryable(new BatchError("NOT_RUN"));
           const fields = { event, message, grant: { ...grant }, signal }; // the copy has no steps
           return take({ value: { fields, ended }, signal, started }).catch((error: unknown) => {
             seat.withdrawn = isNotRun(error);

@@ -144,22 +144,26 @@ test("a stop drains the open batch", async () => {
   env.expectDeliveredAckedReleased(2, 2, 0);
 });
 
-test("a batch that has no slot by the end of the drain returns its messages", async () => {
-  const env = setupBatch();
-  env.broker.send(numberedIds("e", 2));
-  const handler = withServiceBatch(env.client, (items) => {
-    env.runs.push(items.map(({ message }) => message.id));
-    return hang();
-  });
-  const { stop } = env.start({ handler, batchSize: 5 });
-  for (const id of ["second", "third"]) {
-    await advanceSeconds(1);
+test("a stop starts no batch that has to wait for a slot", async () => {
+  const env = setupBatch(() => sleep(20_000));
+  const { stop } = env.start();
+  for (const id of ["a", "b", "c"]) {
     env.broker.send([id]);
+    await advanceSeconds(1);
   }
-  await advanceSeconds(1);
   expect(await stop()).toBeUndefined();
-  expect(env.runs.flat()).not.toContain("third");
-  expect(env.broker.counts).toMatchObject({ acked: 0, released: 4 });
+  expect(env.runs).toEqual([["a"], ["b"]]);
+  env.expectDeliveredAckedReleased(3, 2, 1);
+});
+
+test("an event that has had an attempt elsewhere runs alone", async () => {
+  const env = setupBatch();
+  const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
+  await expect(env.client.do({ consumer: "orders", id: "tried", digests }, () => Promise.reject(retryable(new Error("no"))))).rejects.toThrow();
+  env.broker.send(["a", "tried", "b"]);
+  env.start();
+  await advanceSeconds(1);
+  expect(env.runs).toEqual([["a", "b"], ["tried"]]);
 });
 
 test("a message that the broker takes back leaves the open batch", async () => {
