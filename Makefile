@@ -251,7 +251,8 @@ broker-test: brokers relay ts-build ## test every broker adapter against local b
 empty :=
 space := $(empty) $(empty)
 BROKER_SUBSET_TESTS := DuplicatesRunOnceAndBadMessagesAreDeadLettered KilledWorkersRepeatNoEffectUnderHold \
-  KilledWorkersRepeatNoEffectWithAnInbox WarifuOutageDoesNotUseUpTheDeliveryLimit JetStreamKeepsTheOrderAcrossADeploy \
+  KilledWorkersRepeatNoEffectWithAnInbox KilledWorkersRepeatNoEffectWithAnInboxBatch \
+  WarifuOutageDoesNotUseUpTheDeliveryLimit JetStreamKeepsTheOrderAcrossADeploy \
   EventsRunOnceWhileWorkersJoinAndLeave MessageThatCrashesAServiceWorkerIsDeadLettered ReplayRunsEachFixedDeadLetterOnce
 
 # NATS JetStream with both SDKs. It is the quickest broker to install and start.

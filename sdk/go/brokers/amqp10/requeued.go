@@ -38,7 +38,7 @@ func (s *session) isRequeued(d *consumer.Delivery) bool {
 // fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops, and
 // delivers them in their original order.
 func (s *session) fetchRequeued(ctx context.Context, first *consumer.Delivery, deliver func(consumer.Delivery)) error {
-	requeued := adapter.Requeued{Deliver: deliver}
+	requeued := adapter.Requeued{Window: s.sub.MaxInFlight, Deliver: deliver}
 	defer requeued.Flush()
 	add := func(d *consumer.Delivery) {
 		requeued.Add(d, adapter.Text(d.Message.Raw.(*amqp.Message).Annotations[adapter.AcquiredCount]))

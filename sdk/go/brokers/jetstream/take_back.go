@@ -49,7 +49,10 @@ func (s *session) newTakeBack(sub consumer.Subscription) *takeBack {
 	if sub.SingleActive {
 		wait += sub.DrainTimeout + shutdownGrace
 	}
-	return &takeBack{sub: sub, before: info.Delivered.Stream, deadline: time.Now().Add(wait), held: map[uint64]consumer.Delivery{}, aliveAt: time.Now()}
+	return &takeBack{
+		sub: sub, before: info.Delivered.Stream, deadline: time.Now().Add(wait), held: map[uint64]consumer.Delivery{}, aliveAt: time.Now(),
+		budget: adapter.TakeBackBudget{Window: sub.MaxInFlight},
+	}
 }
 
 // pullHeld passes on the messages that need no order. It reports whether the last one was a redelivery.
@@ -69,9 +72,7 @@ func (s *session) pullHeld(limit int, deliver func(consumer.Delivery)) (redelive
 			deliver(d)
 			return
 		}
-		if len(t.held) >= t.sub.MaxInFlight { // the window of a batch handler can exceed the whole budget
-			t.budget.Spend(&d.Message)
-		}
+		t.budget.Spend(&d.Message)
 		t.held[meta.Sequence.Stream] = d
 	})
 	return redelivered, err

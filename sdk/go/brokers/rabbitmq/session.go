@@ -192,7 +192,7 @@ func (s *session) accept(raw *amqp.Delivery) (d consumer.Delivery, requeued bool
 // fetchRequeued takes all messages that a quorum queue has requeued, even while the loop stops, and
 // delivers them in their original order.
 func (s *session) fetchRequeued(first *consumer.Delivery, deliver func(consumer.Delivery)) error {
-	requeued := adapter.Requeued{Deliver: deliver}
+	requeued := adapter.Requeued{Window: s.MaxInFlight, Deliver: deliver}
 	defer requeued.Flush()
 	add := func(d *consumer.Delivery) bool {
 		requeued.Add(d, d.Message.Headers[adapter.AcquiredCount])
@@ -269,7 +269,7 @@ func (s *session) delivery(raw *amqp.Delivery) consumer.Delivery {
 func (s *session) Close(ctx context.Context) error {
 	s.copies.close()
 	if !s.Parked && !s.DeadLetters && !s.fetched.Load() { // the loop has stopped at once, but the consumer has a prefetch
-		var budget adapter.TakeBackBudget
+		budget := adapter.TakeBackBudget{Window: s.MaxInFlight}
 		_ = s.receiveRequeued(prefetchWait, func(d *consumer.Delivery) bool { // closing requeues them in any case
 			budget.Spend(&d.Message)
 			return budget.Left() && !adapter.NearLimit(d) // only the loop can park those that follow

@@ -20,13 +20,18 @@ func NeedsOrder(sub consumer.Subscription, m *consumer.Message) bool {
 }
 
 // TakeBackBudget limits the messages that a session fetches beyond the loop's limit, to keep their order.
-// It allows twice what one worker can hold. The zero value is unspent.
-type TakeBackBudget struct{ messages, bytes int }
+// It allows twice what one worker can hold: its window, and the messages that wait for a retry.
+type TakeBackBudget struct {
+	Window          int // Subscription.MaxInFlight
+	messages, bytes int
+}
 
 // Spend counts a message.
 func (b *TakeBackBudget) Spend(m *consumer.Message) {
-	b.messages, b.bytes = b.messages+1, b.bytes+len(m.Body)
+	if b.messages++; b.messages > 2*b.Window { // only their number limits the messages of a window
+		b.bytes += len(m.Body)
+	}
 }
 
 // Left reports whether the session may fetch another message.
-func (b *TakeBackBudget) Left() bool { return b.messages < 8192 && b.bytes < 128<<20 }
+func (b *TakeBackBudget) Left() bool { return b.messages < 2*b.Window+8192 && b.bytes < 128<<20 }

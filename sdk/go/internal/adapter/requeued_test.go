@@ -67,3 +67,14 @@ func TestRequeuedDoesNotHoldAMessageNearItsLimit(t *testing.T) {
 		t.Errorf("got %v before the flush, want %v", got, want)
 	}
 }
+
+func TestTakeBackBudgetCoversTheWindowOfABatchHandler(t *testing.T) {
+	t.Parallel()
+	budget, large, taken := TakeBackBudget{Window: 20_000}, &consumer.Message{Body: make([]byte, 1<<20)}, 0
+	for ; budget.Left(); taken++ {
+		budget.Spend(large)
+	}
+	if want := 2*20_000 + 128; taken != want {
+		t.Errorf("the budget allows %d messages of 1 MiB, want %d", taken, want)
+	}
+}

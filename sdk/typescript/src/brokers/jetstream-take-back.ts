@@ -9,6 +9,8 @@ import type { Delivery, Subscription } from "../consumer/broker.js";
 import { sleep } from "../runtime/clock.js";
 import { needsOrder, TakeBackBudget } from "./order.js";
 
+/** Limits the new messages that a session gets before it knows that it must hold them back. */
+const firstPullMax = 256;
 const pollMs = 500;
 /** A worker that has lost its lease can keep its messages alive for this long after its drain. */
 const shutdownGraceMs = 5000;
@@ -25,7 +27,7 @@ export interface Source {
 
 export class TakeBack {
   readonly #held = new Map<number, Delivery>();
-  readonly #budget = new TakeBackBudget();
+  readonly #budget: TakeBackBudget;
   /** By when a dead worker's messages have expired. */
   readonly #deadline: number;
   /** The consumer sequence of the session's latest delivery. */
@@ -37,14 +39,15 @@ export class TakeBack {
     private readonly source: Source,
     private readonly before: number,
   ) {
-    const { singleActive = false, drainTimeoutMs = 0 } = source.subscription;
+    const { singleActive = false, drainTimeoutMs = 0, maxInFlight } = source.subscription;
+    this.#budget = new TakeBackBudget(maxInFlight);
     this.#deadline = performance.now() + source.ackWaitMs + pollMs + (singleActive ? drainTimeoutMs + shutdownGraceMs : 0);
   }
 
   /** Resolves to true once the first ordered message is delivered. After an error, the next session takes the held ones back. */
   async fetch(limit: number, deliver: (delivery: Delivery) => void): Promise<boolean> {
     try {
-      await this.#pull(limit, deliver);
+      await this.#pull(Math.min(limit, firstPullMax), deliver);
       if (this.#held.size === 0) return false;
       await this.#awaitUnacked(deliver);
     } catch (error) {

@@ -20,10 +20,12 @@ export function isRequeued({ message: { headers }, count = 0 }: Delivery): boole
  * count undoes the rotation.
  */
 export class Requeued {
-  readonly budget = new TakeBackBudget();
+  readonly budget: TakeBackBudget;
   readonly #held: Delivery[] = [];
 
-  constructor(private readonly deliver: (delivery: Delivery) => void) {}
+  constructor(private readonly deliver: (delivery: Delivery) => void, maxInFlight: number) {
+    this.budget = new TakeBackBudget(maxInFlight);
+  }
 
   add(delivery: Delivery): void {
     this.budget.spend(delivery.message);

@@ -118,7 +118,7 @@ export class RabbitSession implements Session {
 
   /** Takes all messages that a quorum queue has requeued, even while the loop stops, and delivers them in order. */
   async #fetchRequeued(first: Delivery, deliver: (delivery: Delivery) => void): Promise<void> {
-    const requeued = new Requeued(deliver);
+    const requeued = new Requeued(deliver, this.settings.maxInFlight);
     const add = (delivery: Delivery): boolean => {
       requeued.add(delivery);
       return requeued.budget.left;
@@ -154,7 +154,7 @@ export class RabbitSession implements Session {
     // The loop may have stopped at once, but the consumer has a prefetch.
     const isSource = !this.settings.parked && this.settings.deadLetters !== true;
     if (isSource && this.#fetched === "nothing") {
-      const budget = new TakeBackBudget();
+      const budget = new TakeBackBudget(this.settings.maxInFlight);
       await this.#receiveRequeued((delivery) => {
         budget.spend(delivery.message);
         return budget.left && !nearLimit(delivery); // only the loop can park those that follow

@@ -5,7 +5,7 @@ import type { Delivery } from "../../src/consumer/broker.js";
 // Requeued holds RabbitMQ redeliveries and restores their order. sdk/go/brokers/conformance tests that on a real broker.
 function setUp() {
   const delivered: string[] = [];
-  const requeued = new Requeued(({ message }) => delivered.push(message.id));
+  const requeued = new Requeued(({ message }) => delivered.push(message.id), 0);
   /** Adds a message whose delivery count is `count`, of at most 6. */
   const add = (id: string, count: number, headers = {}) =>
     requeued.add({ message: { id, headers, body: new Uint8Array() }, count, limit: 6 } as Delivery);
