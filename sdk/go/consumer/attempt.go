@@ -186,11 +186,9 @@ func (a *attempt) handle(ctx context.Context, e *warifu.Event) (called bool) {
 	case delivery.Shared:
 		defer j.lastTry.enter(j.stopping)()
 		defer j.isolation.enter(j.stopping)()
-	case delivery.Briefly: // a crash can interrupt many events, so each waits only briefly for its turn
+	case delivery.Briefly:
 		defer j.lastTry.enter(j.stopping)()
-		turn, cancel := context.WithTimeout(j.stopping, 2*briefIsolation)
-		defer cancel()
-		defer j.isolation.enterAlone(turn, briefIsolation)()
+		defer j.isolateBriefly()()
 	case delivery.Alone:
 		defer j.lastTry.enter(j.stopping)()
 		defer j.isolation.enterAlone(j.stopping, fullIsolation)()
@@ -206,6 +204,13 @@ func (a *attempt) handle(ctx context.Context, e *warifu.Event) (called bool) {
 	}
 	a.result = j.cfg.Handler.Handle(ctx, *e, &a.message)
 	return true
+}
+
+// isolateBriefly waits only briefly for its turn, because a crash can interrupt many events.
+func (l *loop) isolateBriefly() (leave func()) {
+	turn, cancel := context.WithTimeout(l.stopping, 2*briefIsolation)
+	defer cancel()
+	return l.isolation.enterAlone(turn, briefIsolation)
 }
 
 func (l *loop) untilSettled() time.Duration {

@@ -21,6 +21,10 @@ const (
 	fillSlowdown = 8
 )
 
+// A crash interrupts whole batches. Their events then run in batches that are smaller by this factor, one at a time, and
+// alone only after a second crash. A thousand calls in a row would stop the worker for minutes.
+const crashedBatchDivisor = 16
+
 // Item is a message that a batch handler must process. Report on it with Complete or Fail. Its Index is
 // its position among the items.
 type Item struct {
@@ -61,17 +65,19 @@ type task struct {
 
 func byArrival(a, b task) int { return cmp.Compare(a.arrival, b.arrival) }
 
-// gatherer has a loop's open batch.
+// gatherer has a loop's open batches.
 type gatherer struct {
 	work     context.Context //nolint:containedctx // a batch belongs to no single message
 	warnOnce sync.Once
 
 	mu   sync.Mutex
-	open *gathering
+	open [delivery.Briefly + 1]*gathering // by isolation
 }
 
 // gathering is one batch.
 type gathering struct {
+	isolation     delivery.Isolation
+	size          int
 	full, started chan struct{}
 	dueAt         time.Time // when its oldest message has waited for Config.BatchWait
 	jobs          []*job    // guarded by gatherer.mu; nil for a job that has given up
@@ -82,17 +88,29 @@ type gathering struct {
 	release func() // frees the slot and the isolation locks
 }
 
+// batchSize returns how many events may run together with this isolation.
+func (c *Config) batchSize(isolation delivery.Isolation) int {
+	switch isolation {
+	case delivery.Shared:
+		return c.BatchSize
+	case delivery.Briefly:
+		return c.BatchSize / crashedBatchDivisor
+	case delivery.Alone, delivery.LastTry:
+	}
+	return 1
+}
+
 // sharesBatch reports whether the attempt may run together with others. A message that has failed before runs alone,
 // or it would fail new neighbours again and again.
 func (j *job) sharesBatch(claim delivery.Effect) bool {
 	failed := j.handlerErr != nil && !isUnavailable(j.handlerErr) || j.state.Schedule.Failures > 0
-	return j.cfg.BatchSize > 1 && claim.Isolation == delivery.Shared && !failed && !j.alone
+	return j.cfg.batchSize(claim.Isolation) > 1 && !failed && !j.alone
 }
 
 // handleInBatch waits for the attempt's batch to start, and calls the handler unless the job must give up.
 func (a *attempt) handleInBatch(ctx context.Context, e *warifu.Event) (called bool) {
 	j := a.job
-	b, position := j.joinBatch()
+	b, position := j.joinBatch(a.claim.Isolation)
 	select {
 	case <-b.started:
 	case <-j.Revoked:
@@ -113,7 +131,7 @@ func (a *attempt) handleInBatch(ctx context.Context, e *warifu.Event) (called bo
 	return true
 }
 
-func (j *job) joinBatch() (b *gathering, position int) {
+func (j *job) joinBatch(isolation delivery.Isolation) (b *gathering, position int) {
 	g, dueAt := &j.batches, j.dueAt.Add(j.cfg.BatchWait)
 	if j.gathered { // or a duplicate that polls would cut every batch short
 		dueAt = time.Now().Add(j.cfg.BatchWait)
@@ -121,16 +139,16 @@ func (j *job) joinBatch() (b *gathering, position int) {
 	j.gathered = true
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if b = g.open; b == nil {
-		b = &gathering{full: make(chan struct{}), started: make(chan struct{}), dueAt: dueAt}
-		g.open = b
+	if b = g.open[isolation]; b == nil {
+		b = &gathering{isolation: isolation, size: j.cfg.batchSize(isolation), full: make(chan struct{}), started: make(chan struct{}), dueAt: dueAt}
+		g.open[isolation] = b
 		go j.loop.serveBatch(b) // it ends with the batch's last attempt, unless a handler is abandoned
 	}
 	if dueAt.Before(b.dueAt) {
 		b.dueAt = dueAt
 	}
-	if b.jobs = append(b.jobs, j); len(b.jobs) == j.cfg.BatchSize {
-		g.open = nil
+	if b.jobs = append(b.jobs, j); len(b.jobs) == b.size {
+		g.open[isolation] = nil
 		close(b.full)
 	}
 	return b, len(b.jobs) - 1
@@ -150,7 +168,7 @@ func (j *job) leaveOpenBatch(b *gathering, position int) bool {
 // serveBatch starts the batch once it is ready and has a slot, and runs its tasks. It goes on filling until then.
 func (l *loop) serveBatch(b *gathering) {
 	l.awaitFill(b)
-	b.release, b.entered = l.enterSlot()
+	b.release, b.entered = l.enterSlot(b.isolation)
 	group := l.startBatch(b)
 	for tasks := group.Next(); tasks != nil; tasks = group.Next() {
 		slices.SortFunc(tasks, byArrival)
@@ -185,7 +203,7 @@ func (l *loop) awaitFill(b *gathering) {
 func (l *loop) untilReady(b *gathering) time.Duration {
 	l.batches.mu.Lock()
 	defer l.batches.mu.Unlock()
-	if l.subscribers[0].window.countWithFollowers(b.jobs) >= l.cfg.BatchSize {
+	if l.subscribers[0].window.countWithFollowers(b.jobs) >= b.size {
 		return 0
 	}
 	return time.Until(b.dueAt)
@@ -193,7 +211,7 @@ func (l *loop) untilReady(b *gathering) time.Duration {
 
 // enterSlot takes a handler slot and the isolation locks. After a stop, it returns false unless they are free at once.
 // A batch that started later would not have the whole drain, and its cancellation would leave all its outcomes unknown.
-func (l *loop) enterSlot() (release func(), entered bool) {
+func (l *loop) enterSlot(isolation delivery.Isolation) (release func(), entered bool) {
 	select {
 	case l.handlers <- struct{}{}:
 	default:
@@ -204,7 +222,12 @@ func (l *loop) enterSlot() (release func(), entered bool) {
 		}
 	}
 	leaveLastTry := l.lastTry.enter(l.stopping)
-	leaveIsolation := l.isolation.enter(l.stopping)
+	var leaveIsolation func()
+	if isolation == delivery.Shared {
+		leaveIsolation = l.isolation.enter(l.stopping)
+	} else {
+		leaveIsolation = l.isolateBriefly()
+	}
 	release = func() {
 		leaveIsolation()
 		leaveLastTry()
@@ -216,8 +239,8 @@ func (l *loop) enterSlot() (release func(), entered bool) {
 func (l *loop) startBatch(b *gathering) *bulk.Group[task] {
 	l.batches.mu.Lock()
 	defer l.batches.mu.Unlock()
-	if l.batches.open == b {
-		l.batches.open = nil
+	if l.batches.open[b.isolation] == b {
+		l.batches.open[b.isolation] = nil
 	}
 	group, members := bulk.NewGroup[task](len(b.jobs))
 	b.members = members

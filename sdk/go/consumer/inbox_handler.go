@@ -111,10 +111,12 @@ func (h *inboxHandler[T]) call(ctx context.Context, c *inboxCall) {
 }
 
 func (h *inboxHandler[T]) runBatch(ctx context.Context, tasks []task) {
-	room := tasks[0].call.attempt.job.cfg.BatchSize - len(tasks)
+	claim := tasks[0].call.attempt.claim
+	room := tasks[0].call.attempt.job.cfg.batchSize(claim.Isolation) - len(tasks)
 	for i, n := 0, len(tasks); i < n; i++ {
 		first := tasks[i].call.attempt.job
 		for _, c := range first.window.followers(first, room) {
+			c.gate.CrashesMax = claim.Gate.CrashesMax // one crash has usually interrupted them all
 			tasks, room = append(tasks, task{arrival: c.follower.arrival, call: c}), room-1
 		}
 	}

@@ -61,7 +61,7 @@ func (w *window) noteAhead(c *inboxCall) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch p := &c.follower.place; {
-	case p.offer == nil, c.state == heldBack:
+	case p.offer == nil, c.state == heldBack, c.state == deferred:
 	case c.result.Result.Accepted:
 		p.ahead = &c.result
 	default:

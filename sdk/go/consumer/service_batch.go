@@ -54,8 +54,8 @@ var errTriedBefore = errors.New("it has had an earlier attempt, so it runs alone
 
 // runInBatch returns what the batch handler says about one message.
 func (h *serviceHandler) runInBatch(ctx context.Context, a *attempt, g grantedMessage) (warifu.Completion, error) {
-	// The delivery may not know of that attempt, as after an operator's retry. The event may have failed a whole call.
-	if a.member != nil && g.grant.Attempt > 1 && !a.afterOutage {
+	// The delivery may not know of an earlier attempt, as after an operator's retry. The event may have failed a whole call.
+	if a.member != nil && g.grant.Attempt > 1+a.claim.Gate.CrashesMax && !a.afterOutage {
 		return warifu.Completion{}, warifu.Retryable(bulk.NotRunError{Cause: errTriedBefore})
 	}
 	t := task{handler: h, seat: bulk.NewSeat[grantedMessage, warifu.Completion](ctx, g)}

@@ -20,6 +20,10 @@ const (
 	brokerGrace      = cancelGrace + time.Second
 	closeGrace       = brokerGrace + 500*time.Millisecond // for the client's Close, after Run
 
+	// batchCompletionsWait is how long a stopping batch worker waits for Warifu after its last handler. It may have
+	// thousands of completions to park, for which the last seconds are not enough.
+	batchCompletionsWait = 5 * time.Second
+
 	drainTimeoutDefault = shutdown.Notice
 )
 
@@ -31,11 +35,22 @@ func (l *loop) beginShutdown() (end func()) {
 	stopCompletions, stopBroker := l.completionDeadline.Set(drain+completionsGrace), l.brokerDeadline.Set(drain+brokerGrace)
 	// The last seconds are for cancelled handlers. Without any, parking the unconfirmed completions needs them more.
 	early := time.AfterFunc(drain, func() {
-		if !slices.ContainsFunc(l.subscribers, func(s *subscriber) bool { _, _, busy := s.window.slowestHandler(time.Now()); return busy }) {
+		if !l.inUserCode() {
 			l.completionDeadline.Set(0)
 		}
 	})
+	var idle heartbeat
+	if busyAt := began; l.cfg.BatchSize > 1 {
+		idle.start(time.Second, func() {
+			if l.inUserCode() {
+				busyAt = time.Now()
+			} else if time.Since(busyAt) >= batchCompletionsWait {
+				l.completionDeadline.Set(0)
+			}
+		})
+	}
 	return func() {
+		idle.stop()
 		early.Stop()
 		stopCompletions()
 		stopBroker()
@@ -44,6 +59,13 @@ func (l *loop) beginShutdown() (end func()) {
 			closeClientBy(client, began.Add(drain+closeGrace), false)
 		}
 	}
+}
+
+func (l *loop) inUserCode() bool {
+	return slices.ContainsFunc(l.subscribers, func(s *subscriber) bool {
+		_, _, busy := s.window.slowestHandler(time.Now())
+		return busy
+	})
 }
 
 // awaitSubscriptions waits until they have ended. After the last deadline, only a hung function of the
@@ -61,7 +83,7 @@ func (l *loop) awaitSubscriptions(ctx context.Context, subscriptions *sync.WaitG
 	select {
 	case <-ended:
 	case <-time.After((closeGrace - brokerGrace) / 2):
-		l.cfg.Logger.WarnContext(ctx, "warifu: stopped without waiting for a configured function that hangs")
+		l.cfg.Logger.WarnContext(ctx, "warifu: stopped without waiting for the broker, or for a configured function that hangs")
 	}
 }
 

@@ -416,15 +416,60 @@ func TestHealthFailsWhileSmallBatchesHangInEverySlot(t *testing.T) {
 	})
 }
 
-func TestCrashedMessageRunsAloneAndIsNotOvertaken(t *testing.T) {
+func TestCrashedMessageIsNotOvertakenAndJoinsNoFullBatch(t *testing.T) {
 	runWithEachBatchHandler(t, func(r *batchTest) {
-		r.simulateCrashes(1, "b")
+		r.simulateCrashes(2, "b")
 		r.broker.firstCount = 2
 		r.sendKeyed("k", "a", "b", "c")
 		r.start()
 		elapse(time.Minute)
 		if want := [][]string{{"a"}, {"b"}, {"c"}}; !slices.EqualFunc(r.runs, want, slices.Equal) {
 			r.Errorf("runs = %v, want %v", r.runs, want)
+		}
+	})
+}
+
+func TestEventsOfACrashedBatchRunInSmallerBatches(t *testing.T) {
+	runWithEachBatchHandler(t, func(r *batchTest) {
+		r.cfg.BatchSize, r.broker.firstCount = 160, 2
+		r.simulateCrashes(1, numberedIDs("a", 40)...)
+		r.simulateCrashes(2, "twice")
+		r.send(append(numberedIDs("a", 40), "twice")...)
+		r.start()
+		elapse(time.Minute)
+		slices.SortFunc(r.runs, func(a, b []string) int { return len(a) - len(b) })
+		if r.wantRunSizes(1, 10, 10, 10, 10); r.runs[0][0] != "twice" {
+			r.Errorf("runs = %v, want the event with two crashes alone", r.runs)
+		}
+	})
+}
+
+func TestCrashedEventsOfOneKeyRunInSmallerInboxBatches(t *testing.T) {
+	runInboxBatchTest(t, func(r *batchTest) {
+		r.cfg.BatchSize, r.broker.firstCount = 160, 2
+		r.simulateCrashes(1, numberedIDs("a", 40)...)
+		r.sendKeyed("k", numberedIDs("a", 40)...)
+		r.start()
+		elapse(time.Minute)
+		if r.wantRunSizes(10, 10, 10, 10); !slices.Equal(r.committed(), numberedIDs("a", 40)) {
+			r.Errorf("effects = %v", r.committed())
+		}
+	})
+}
+
+func TestStoppingWorkerParksTheCompletionsOfABatchEarly(t *testing.T) {
+	runServiceBatchTest(t, func(r *batchTest) {
+		r.broker.parksElsewhere = true
+		r.call = func(context.Context, []consumer.Item) ([]string, error) {
+			r.server.Unavailable(0)
+			return nil, nil
+		}
+		r.send("a", "b")
+		r.start()
+		elapse(time.Second)
+		began := time.Now()
+		if err := r.stop(); err != nil || time.Since(began) > 10*time.Second || r.broker.state().forwards != 2 {
+			r.Errorf("Run = %v after %s and %d copies; want both parked with most of the drain left", err, time.Since(began), r.broker.state().forwards)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import type { Progress } from "../api/progress.js";
 import { isRetryable } from "../do/handler-error.js";
 import { messageOf } from "../encoding/text.js";
 import { isOmittedResultError } from "../transport/sanitize-completion.js";
-import { deadline } from "../runtime/clock.js";
 import { version } from "../version.js";
 import { AttemptClient } from "./attempt-client.js";
 import { AttemptProgress, sendReport } from "./attempt-progress.js";
@@ -18,9 +17,11 @@ import { parkAtCrashes } from "./delivery/claim.js";
 import type { ClaimEffect, Isolation } from "./delivery/effect.js";
 import type { Input } from "./delivery/input.js";
 import { decodeSchedule } from "./delivery/schedule.js";
+import { batchSizeOf } from "./gather.js";
 import { type Attempt, isUnavailable, leftStepOpen } from "./handler.js";
 import type { BatchRunner, HandlerCall } from "./handler-call.js";
 import { Timeout } from "./handler-timeout.js";
+import { isolateBriefly } from "./isolation-lock.js";
 import type { Job } from "./job.js";
 import { eventsOf, requalify } from "./position-reuse.js";
 import { countFollowers, takeAlong } from "./run-ahead.js";
@@ -28,8 +29,7 @@ import { HandlerTimeoutError, mixedVersionsError, type ServiceClient, type Super
 import { awaitParked, mayHaveUnreadCopies } from "./unread-copies.js";
 import { unlessAborted } from "./wait.js";
 
-/** How long an isolated handler may block other messages. A single crash is usually not the message's fault. */
-const briefIsolationMs = 5000;
+/** How long an isolated handler may block other messages after several crashes. */
 const fullIsolationMs = 30_000;
 
 const crashed = "attempts at this event keep ending without an outcome; its handler probably kills the worker";
@@ -121,20 +121,16 @@ function count({ loop }: Job, attempt: Attempt): { succeeded: boolean; failed: b
   return { succeeded, failed };
 }
 
-/** A message that has failed or crashed before runs alone, or it would fail new neighbours again and again. */
+/** A message that has failed before runs alone, or it would fail new neighbours again and again. */
 function sharesBatch({ loop, alone, handlerError, state: { schedule } }: Job, { isolation }: ClaimEffect): boolean {
   const failed = (handlerError !== undefined && !isUnavailable(handlerError)) || schedule.failures > 0 || schedule.costly > 0;
-  return loop.settings.batchSize > 1 && isolation === "shared" && !alone && !failed;
+  return batchSizeOf(loop.settings, isolation) > 1 && !alone && !failed;
 }
 
 /** Takes the isolation lock, and returns the function that releases it. */
 async function isolate(job: Job, isolation: Exclude<Isolation, "shared">): Promise<() => void> {
   const { loop } = job;
-  if (isolation === "briefly") {
-    // A crash can interrupt many events, so each waits only briefly for its turn.
-    const turn = deadline(2 * briefIsolationMs, loop.stop.signal);
-    return loop.isolation.enterAlone(turn.signal, briefIsolationMs).finally(turn.clear);
-  }
+  if (isolation === "briefly") return isolateBriefly(loop.isolation, loop.stop.signal);
   const unlock = await loop.isolation.enterAlone(loop.stop.signal, fullIsolationMs);
   await job.wait(loop.settledAt - performance.now());
   return unlock;
@@ -172,8 +168,8 @@ class AttemptRunner implements Supervisor {
     return this.job.window.laneOf(this.job);
   }
 
-  get refusesRetries(): boolean {
-    return this.#batch !== undefined && !isUnavailable(this.job.handlerError);
+  get sharedAttemptsMax(): number {
+    return this.#batch === undefined || isUnavailable(this.job.handlerError) ? Infinity : 1 + this.effect.crashesMax;
   }
 
   share(runner: BatchRunner, call: HandlerCall): Promise<Attempt> | undefined {
@@ -185,7 +181,8 @@ class AttemptRunner implements Supervisor {
     }
     if (this.progress.ended) return undefined;
     const runsAhead = runner.runsAheadIn === loop.settings.handler.handle;
-    return this.#batch?.submit(runner, call, job.arrival, (room) => (runsAhead ? takeAlong(job, room) : []));
+    const { crashesMax } = this.effect;
+    return this.#batch?.submit(runner, call, job.arrival, (room) => (runsAhead ? takeAlong(job, room, crashesMax) : []));
   }
 
   handOver(client: ServiceClient, event: WarifuEvent): Promise<"DUPLICATE" | "IN_PROGRESS" | undefined> | undefined {
@@ -238,7 +235,8 @@ class AttemptRunner implements Supervisor {
   /** Returns the function that leaves the batch, or undefined if the job must give up first. */
   async #enterBatch(): Promise<(() => void) | undefined> {
     const { job } = this;
-    const batch = await job.loop.gatherer.join(job, countFollowers(job));
+    const gatherer = this.effect.isolation === "shared" ? job.loop.gatherer : job.loop.crashedGatherer;
+    const batch = await gatherer.join(job, countFollowers(job));
     this.#batch = batch;
     return batch && (() => batch.leave());
   }

@@ -6,12 +6,25 @@
 import { after } from "../runtime/clock.js";
 import { BatchRounds } from "./batch-rounds.js";
 import type { Delivery } from "./broker.js";
-import type { IsolationLock } from "./isolation-lock.js";
+import type { Isolation } from "./delivery/effect.js";
+import { type IsolationLock, isolateBriefly } from "./isolation-lock.js";
 import type { Settings } from "./options.js";
 import { type Semaphore, sleepUnless } from "./wait.js";
 
 /** Even an overdue batch waits this long. The messages of a backlog are all overdue, and get their turns one by one. */
 const fillMinMs = 2;
+
+/**
+ * A crash interrupts whole batches. Their events then run in batches that are smaller by this factor, one at a time, and alone
+ * only after a second crash. A thousand calls in a row would stop the worker for minutes.
+ */
+const crashedBatchDivisor = 16;
+
+/** How many events may run together with this isolation. */
+export function batchSizeOf({ batchSize }: Settings, isolation: Isolation): number {
+  if (isolation === "shared") return batchSize;
+  return isolation === "briefly" ? Math.floor(batchSize / crashedBatchDivisor) : 1;
+}
 
 /** The part of the loop that batches use. */
 interface Worker {
@@ -56,21 +69,29 @@ class Gathering {
   }
 }
 
+/** Gathers the attempts of one isolation. */
 export class Gatherer {
   #open: Gathering | undefined;
 
-  constructor(private readonly worker: Worker) {}
+  constructor(
+    private readonly worker: Worker,
+    private readonly isolation: "shared" | "briefly",
+  ) {}
+
+  get #size(): number {
+    return batchSizeOf(this.worker.settings, this.isolation);
+  }
 
   /** Waits for the batch to start, which the member must then leave. Returns undefined if it must give up first. */
   async join(member: Member, followers: number): Promise<BatchRounds | undefined> {
-    const { batchSize, batchWaitMs } = this.worker.settings;
+    const { batchWaitMs } = this.worker.settings;
     const batch = (this.#open ??= this.#begin());
     batch.members.add(member);
     // A later attempt waits anew, or a duplicate that polls would cut every batch short.
     batch.readyBy((member.gathered ? performance.now() : member.dueAt) + batchWaitMs);
     member.gathered = true;
     this.#addFollowers(batch, followers);
-    if (batch.members.size === batchSize) {
+    if (batch.members.size === this.#size) {
       this.#open = undefined;
       batch.setReady();
     }
@@ -86,7 +107,7 @@ export class Gatherer {
 
   #addFollowers(batch: Gathering, count: number): void {
     batch.followers += count;
-    if (batch.members.size + batch.followers >= this.worker.settings.batchSize) batch.readyBy(0);
+    if (batch.members.size + batch.followers >= this.#size) batch.readyBy(0);
   }
 
   #begin(): Gathering {
@@ -105,10 +126,10 @@ export class Gatherer {
     batch.setReady();
     const hasSlot = await handlers.acquire(handlers.exhausted ? [stop.signal] : []);
     const leave = await lastTry.enter(stop.signal);
-    const unlock = await isolation.enter(stop.signal);
+    const unlock = await (this.isolation === "shared" ? isolation.enter(stop.signal) : isolateBriefly(isolation, stop.signal));
     if (this.#open === batch) this.#open = undefined;
     const mayRun = hasSlot && !(stop.signal.aborted && (isolation.wanted || lastTry.wanted));
-    if (mayRun) batch.rounds = new BatchRounds(batch.members.size, settings);
+    if (mayRun) batch.rounds = new BatchRounds(batch.members.size, { ...settings, batchSize: this.#size });
     batch.started.abort(null);
     await batch.rounds?.run();
     unlock();

@@ -3,7 +3,7 @@
  * blame.
  */
 
-import { after } from "../runtime/clock.js";
+import { after, deadline } from "../runtime/clock.js";
 import { Semaphore, sleepUnless } from "./wait.js";
 
 /** A group of attempts that may run concurrently: all that have entered since an attempt last ran alone. */
@@ -67,4 +67,13 @@ export class IsolationLock {
     this.#wanted += delta;
     if (this.#wanted === 0) this.#reopened.abort();
   }
+}
+
+/** How long an isolated handler may block other messages. A single crash is usually not the message's fault. */
+const briefIsolationMs = 5000;
+
+/** Waits only briefly for its turn, because a crash can interrupt many events. Returns the function that unlocks. */
+export function isolateBriefly(lock: IsolationLock, stop: AbortSignal): Promise<() => void> {
+  const turn = deadline(2 * briefIsolationMs, stop);
+  return lock.enterAlone(turn.signal, briefIsolationMs).finally(turn.clear);
 }

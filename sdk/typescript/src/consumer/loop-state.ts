@@ -85,6 +85,8 @@ export class Loop {
   readonly counting = new Set<string>();
   readonly handlers: Semaphore;
   readonly gatherer: Gatherer;
+  /** For the events that have had one crash. */
+  readonly crashedGatherer: Gatherer;
   readonly guard: IdGuard;
   readonly detector: Detector;
   rules: Policy;
@@ -132,7 +134,8 @@ export class Loop {
     readonly lasting: Lasting = {},
   ) {
     this.handlers = new Semaphore(settings.concurrency);
-    this.gatherer = new Gatherer(this);
+    this.gatherer = new Gatherer(this, "shared");
+    this.crashedGatherer = new Gatherer(this, "briefly");
     this.guard = new IdGuard(settings.maxMissingIds);
     this.detector = new Detector(settings);
     const { retryPeriodMs, retryDelayMs, parkDelayMs, maxAttempts, concurrency } = settings;

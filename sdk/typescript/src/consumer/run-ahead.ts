@@ -17,24 +17,25 @@ export function countFollowers(first: Job): number {
   return first.window.lane(first).filter(({ state, ahead }) => state.phase === "queued" && ahead === undefined).length;
 }
 
-/** Returns the tasks of up to `room` jobs that wait directly behind `first`. */
-export function takeAlong(first: Job, room: number): Task[] {
+/** Returns the tasks of up to `room` jobs that wait directly behind `first`. They get its gate, as they share its crashes. */
+export function takeAlong(first: Job, room: number, crashesMax: number): Task[] {
   const [head, ...followers] = first.window.lane(first);
   const tasks: Task[] = [];
   if (head !== first) return tasks;
   for (const job of followers) {
     if (job.ahead !== undefined) continue;
     if (tasks.length >= room || job.alone || job.revoked() || !mayRunAhead(job.state)) break;
-    tasks.push(taskOf(job));
+    tasks.push(taskOf(job, crashesMax));
   }
   return tasks;
 }
 
-function taskOf(job: Job): Task {
+function taskOf(job: Job, crashesMax: number): Task {
   const { loop, message, arrival } = job;
   const { event, qualified } = eventsOf(job);
   const counted = mayHaveProgress(job.state, loop.fresh());
-  const progress = new AttemptProgress(job, { kind: "claim", ...noCrashes, isolation: "shared", failClosed: false, counted });
+  const gate = { ...noCrashes, crashesMax };
+  const progress = new AttemptProgress(job, { kind: "claim", ...gate, isolation: "shared", failClosed: false, counted });
   const plain = { event, message, signal: loop.abort.signal, granted: () => undefined };
   const supervisor: Supervisor = { ...supervisorOf(plain), progress, qualified, lane: job.window.laneOf(job), ahead: true };
   // After any outcome but an accepted one, the job makes its own attempt.

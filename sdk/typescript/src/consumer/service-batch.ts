@@ -52,8 +52,8 @@ export function withServiceBatch(
       const attempts = calls.map((call) => barrier.join(async (take) => {
         const seat = { withdrawn: false };
         const effect: Effect = ({ event, message }, grant, signal, started, ended) => {
-          // The delivery may not know of an earlier attempt, as after an operator's retry. The event may have failed a whole call.
-          seat.withdrawn = "attempt" in grant && grant.attempt > 1 && supervisorOf(call).refusesRetries === true;
+          // After an operator's retry, the delivery does not know that its event may have failed a whole call.
+          seat.withdrawn = "attempt" in grant && grant.attempt > (supervisorOf(call).sharedAttemptsMax ?? Infinity);
           if (seat.withdrawn) throw retryable(new BatchError("NOT_RUN"));
           const fields = { event, message, grant: { ...grant }, signal }; // the copy has no steps
           return take({ value: { fields, ended }, signal, started }).catch((error: unknown) => {

@@ -17,6 +17,29 @@ const brokerGraceMs = cancelGraceMs + 1000;
 /** Lets the claims end that the drain's end has cancelled. */
 const cancelledCallMs = 100;
 
+/**
+ * How many seconds a stopping batch worker waits for Warifu after its last handler. It may have thousands of completions to
+ * park, for which the last seconds are not enough.
+ */
+const batchCompletionsWaitSeconds = 5;
+
+function endCompletions(loop: Loop): void {
+  loop.abandon.abort();
+  loop.completionDeadline.abort();
+}
+
+/** Returns the function that stops the checks. */
+function endCompletionsOnceIdle(loop: Loop): () => void {
+  let idleSeconds = 0;
+  const check = (): void => {
+    idleSeconds = loop.unfinished.size > 0 ? 0 : idleSeconds + 1;
+    if (idleSeconds > batchCompletionsWaitSeconds) endCompletions(loop);
+    else stop = after(1000, check);
+  };
+  let stop = after(1000, check);
+  return () => stop();
+}
+
 /** Sets the deadlines, and returns the functions that stop their timers. */
 export function beginShutdown(loop: Loop): (() => void)[] {
   const { drainTimeoutMs } = loop.settings;
@@ -26,10 +49,9 @@ export function beginShutdown(loop: Loop): (() => void)[] {
     after(drainTimeoutMs + cancelGraceMs, () => loop.abandon.abort()),
     // The last seconds are for cancelled handlers. Without any, parking the unconfirmed completions needs them more.
     after(drainMs + cancelledCallMs, () => {
-      if (loop.unfinished.size > 0) return;
-      loop.abandon.abort();
-      loop.completionDeadline.abort();
+      if (loop.unfinished.size === 0) endCompletions(loop);
     }),
+    ...(loop.settings.batchSize > 1 ? [endCompletionsOnceIdle(loop)] : []),
     after(drainMs + completionsGraceMs, () => loop.completionDeadline.abort()),
     after(drainMs + brokerGraceMs, () => loop.brokerDeadline.abort()),
   ];

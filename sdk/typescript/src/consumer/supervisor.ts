@@ -55,8 +55,8 @@ export interface Supervisor {
   readonly lane?: string;
   /** True if the message runs ahead of its turn. Only an accepted outcome then counts. See run-ahead.ts. */
   readonly ahead?: boolean;
-  /** True if the call shares a batch, which an event with an earlier attempt must leave. That does not apply after an outage. */
-  readonly refusesRetries?: boolean;
+  /** A grant with a higher attempt number must leave the call's batch, and run alone. */
+  readonly sharedAttemptsMax?: number;
   /** Set if the event's batch has failed without showing which event is bad. */
   retryAlone?: boolean;
   /** Set if the handler failed and may have had an effect. */

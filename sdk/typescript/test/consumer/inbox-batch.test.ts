@@ -217,9 +217,9 @@ test("redeliveries count as crashes while they run, in two more transactions", a
   env.expectDeliveredAckedReleased(4, 4, 0);
 });
 
-test("a message that has crashed a worker runs alone and in its turn, and one that keeps doing so does not run", async () => {
+test("a message that has crashed a worker twice runs alone and in its turn, and one that keeps doing so does not run", async () => {
   const env = setupBatch();
-  await env.setCrashes("a2", 1);
+  await env.setCrashes("a2", 2);
   await env.setCrashes("kills", 4);
   env.broker.firstCount = 2;
   env.sendKeyed("a1", "a2", "a3", "b1", "kills");
@@ -228,6 +228,17 @@ test("a message that has crashed a worker runs alone and in its turn, and one th
   expect(env.runs).toEqual(["a1,b1", "a2", "a3"]);
   expect(env.pool.crashes).toEqual({ kills: 4 });
   env.expectDeliveredAckedReleased(5, 5, 0, "CRASHED");
+});
+
+test("the crashed events of one key run in smaller batches", async () => {
+  const env = setupBatch();
+  const ids = ["a1", "a2", "a3", "a4", "a5", "a6"];
+  for (const id of ids) await env.setCrashes(id, 1);
+  env.broker.firstCount = 2;
+  env.sendKeyed(...ids);
+  env.start({ batchSize: 48 });
+  await advanceSeconds(30);
+  expect(env.runs).toEqual(["a1,a2,a3", "a4,a5,a6"]);
 });
 
 test("the check for reused positions takes one transaction", async () => {

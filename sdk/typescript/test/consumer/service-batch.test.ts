@@ -159,7 +159,8 @@ test("a stop starts no batch that has to wait for a slot", async () => {
 test("an event that has had an attempt elsewhere runs alone", async () => {
   const env = setupBatch();
   const digests = [{ scheme: "length", value: Uint8Array.of(0) }];
-  await expect(env.client.do({ consumer: "orders", id: "tried", digests }, () => Promise.reject(retryable(new Error("no"))))).rejects.toThrow();
+  const fail = () => Promise.reject(retryable(new Error("no")));
+  await expect(env.client.do({ consumer: "orders", id: "tried", digests }, fail)).rejects.toThrow();
   env.broker.send(["a", "tried", "b"]);
   env.start();
   await advanceSeconds(1);
@@ -229,9 +230,29 @@ test("the health check fails once hung batches hold every slot, although the win
   expect(consumer.health()).toBeInstanceOf(StalledError);
 });
 
-test("a message that has crashed a worker runs alone", async () => {
+test("the events of a crashed batch run in smaller batches", async () => {
   const env = setupBatch();
-  await simulateCrashes(env, 1, ["x", "y"]);
+  await simulateCrashes(env, 1, numberedIds("e", 8));
+  env.broker.send(numberedIds("e", 8));
+  env.start({ batchSize: 64 });
+  await advanceSeconds(20);
+  expect(env.runs.map((run) => run.length)).toEqual([4, 4]);
+});
+
+test("a stopping worker parks the completions of a batch with most of the drain left", async () => {
+  const env = setupBatch(() => void env.server.storeOutage());
+  env.broker.send(["a", "b"]);
+  const { stop } = env.start();
+  await advanceSeconds(1);
+  const began = Date.now();
+  expect(await stop()).toBeUndefined();
+  expect(Date.now() - began).toBeLessThan(15_000);
+  expect(env.broker.counts).toMatchObject({ acked: 2, released: 0 });
+});
+
+test("a message that has crashed a worker twice runs alone", async () => {
+  const env = setupBatch();
+  await simulateCrashes(env, 2, ["x", "y"]);
   env.broker.send(["a", "x", "y", "b"]);
   env.start();
   await advanceSeconds(20);
