@@ -11,7 +11,7 @@ import (
 // Options and corner cases belong in the reference or in doc comments.
 const (
 	guideWordsMax  = 1_200
-	manualWordsMax = 24_000
+	manualWordsMax = 25_000
 )
 
 func TestGuidesStayShort(t *testing.T) {

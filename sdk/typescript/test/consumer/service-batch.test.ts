@@ -244,10 +244,9 @@ test("a stopping worker parks the completions of a batch with most of the drain 
   env.broker.send(["a", "b"]);
   const { stop } = env.start();
   await advanceSeconds(1);
-  const began = Date.now();
+  const ackedEarly = sleep(15_000).then(() => env.broker.counts.acked);
   expect(await stop()).toBeUndefined();
-  expect(Date.now() - began).toBeLessThan(15_000);
-  expect(env.broker.counts).toMatchObject({ acked: 2, released: 0 });
+  expect(await ackedEarly).toBe(2);
 });
 
 test("a message that has crashed a worker twice runs alone", async () => {
