@@ -193,7 +193,7 @@ func encodeMetadata(metadata map[string]string) string {
 	if len(metadata) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(metadata) // strings always encode
+	text, _ := json.Marshal(metadata) //nolint:errchkjson // strings always encode
 	return string(text)
 }
 

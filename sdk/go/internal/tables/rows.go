@@ -20,7 +20,7 @@ func Rows(dialect sqltx.Dialect, columns ...[]string) []any {
 				rows[i] = append(rows[i], column[i])
 			}
 		}
-		text, _ := json.Marshal(rows) // strings always encode
+		text, _ := json.Marshal(rows) //nolint:errchkjson // strings always encode
 		return []any{string(text)}
 	}
 	params := make([]any, len(columns))
