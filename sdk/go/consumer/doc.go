@@ -20,6 +20,7 @@
 // consumes. The loop acknowledges a parked or dead-lettered message
 // only after the broker has stored it at its new destination.
 // [Consumer.Replay] processes dead-lettered messages again.
+// [ServiceBatch] and [InboxBatch] give one call of a handler many messages.
 // [Batch] runs the same handlers in a serverless function.
 //
 // The TypeScript loop also follows the sections below.

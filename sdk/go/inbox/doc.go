@@ -12,6 +12,8 @@
 //		ack()
 //	}
 //
+// [RunBatch] applies many events in one transaction.
+//
 // # Guarantees
 //
 // The changes that a handler makes through its transaction are committed exactly
