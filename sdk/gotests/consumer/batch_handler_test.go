@@ -194,12 +194,16 @@ func TestPermanentErrorOfABatchDeadLettersOnlyTheBadMessage(t *testing.T) {
 
 func TestUnreportedMessageIsNotAcknowledged(t *testing.T) {
 	runWithEachBatchHandler(t, func(r *batchTest) {
-		r.call = func(context.Context, []consumer.Item) ([]string, error) { return []string{"b"}, nil }
+		r.call = func(_ context.Context, items []consumer.Item) ([]string, error) {
+			if len(items) == 1 { // the retry
+				return nil, nil
+			}
+			return []string{"b"}, nil
+		}
 		r.send("a", "b", "c")
 		r.start()
 		elapse(500 * time.Millisecond)
 		r.wantCommitted("a", "c")
-		r.call = nil
 		elapse(2 * time.Minute)
 		r.wantCommitted("a", "b", "c")
 	})
