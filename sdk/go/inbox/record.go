@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"slices"
@@ -213,14 +212,18 @@ func (d *dbTime) Scan(src any) error {
 }
 
 // encodeDigests returns a JSON object that maps each scheme to its hex digest, so that operators
-// can read the column.
+// can read the column. The text is what json.Marshal gives for that map, which would cost a batch more.
 func encodeDigests(digests []warifu.Digest) string {
+	if len(digests) > 1 {
+		digests = slices.SortedFunc(slices.Values(digests), func(a, b warifu.Digest) int { return cmp.Compare(a.Scheme, b.Scheme) })
+	}
 	text := append(make([]byte, 0, 128), '{')
 	for i, d := range digests {
 		if i > 0 {
 			text = append(text, ',')
 		}
-		text, _ = jsontext.AppendQuote(text, d.Scheme) // it replaces invalid UTF-8
+		scheme, _ := json.Marshal(d.Scheme) //nolint:errchkjson // strings always encode
+		text = append(text, scheme...)
 		text = append(hex.AppendEncode(append(text, ':', '"'), d.Value), '"')
 	}
 	return string(append(text, '}'))

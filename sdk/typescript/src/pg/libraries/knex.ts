@@ -38,7 +38,11 @@ async function transaction(db: Knex, work: (tx: Knex) => Promise<void>, checkout
   const connection = await db.client.acquireConnection();
   try {
     checkout.holdClient(connection);
-    await db.transaction(work, { connection }).catch(async (error: unknown) => {
+    // Knex runs the callback even after a failed BEGIN. Its queries would then hide that the connection was lost.
+    const ifBegun = async (tx: Knex): Promise<void> => {
+      await (tx.isCompleted() ? tx.executionPromise : work(tx));
+    };
+    await db.transaction(ifBegun, { connection }).catch(async (error: unknown) => {
       // Knex stops waiting for a ROLLBACK after 5 s. The connection must not return to the pool before it answers.
       await connection.query("SELECT 1").catch(() => undefined);
       throw error;
